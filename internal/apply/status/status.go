@@ -34,6 +34,8 @@ type Board struct {
 	entries map[key]*Entry
 	newest  uint64        // newest published revision
 	changed chan struct{} // closed and replaced by every report; nil while no Wait is running
+
+	findings map[string][]Finding // by observer
 }
 
 type key struct{ node, component string }

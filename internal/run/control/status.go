@@ -27,6 +27,7 @@ type state struct {
 	Healthy    bool        `json:"healthy"`
 	Components []component `json:"components"`
 	Problems   []problem   `json:"problems,omitempty"`
+	Warnings   []problem   `json:"warnings,omitempty"` // they leave the cluster healthy
 
 	nodes      int
 	port       uint16 // of the API
@@ -64,6 +65,13 @@ func (c control) state(now time.Time) state {
 	}
 	for _, a := range snapshot.SetAside {
 		s.Problems = append(s.Problems, problem{Part: "set aside", Error: a.String()})
+	}
+	for _, f := range c.Board.Findings() {
+		if p := (problem{Part: f.Part, Error: f.Text}); f.Broken {
+			s.Problems = append(s.Problems, p)
+		} else {
+			s.Warnings = append(s.Warnings, p)
+		}
 	}
 	s.Healthy = s.healthy(now)
 	return s
@@ -116,6 +124,9 @@ func (s state) writeText(w io.Writer, now time.Time) error {
 	}
 	for _, p := range s.Problems {
 		fmt.Fprintf(t, "%s\t%s\t\t\t\t%s\n", p.Node, p.Part, p.Error)
+	}
+	for _, p := range s.Warnings {
+		fmt.Fprintf(t, "%s\t%s\t\t\t\twarning: %s\n", p.Node, p.Part, p.Error)
 	}
 	if err := t.Flush(); err != nil {
 		return err
