@@ -15,7 +15,6 @@ import (
 	"minato/internal/cluster/folders"
 	"minato/internal/cluster/images/unpack"
 	"minato/internal/cluster/kubelet"
-	"minato/internal/cluster/nodes"
 	"minato/internal/cluster/scheduler"
 	"minato/internal/model"
 	"minato/internal/node"
@@ -120,7 +119,7 @@ func (u *up) startServices(api statuswriter.API) error {
 		addresses.Claimed = u.neighbours.Look
 		u.Run("other machines on the LAN", u.neighbours.Run)
 		u.Run("address of this machine", func(ctx context.Context) error {
-			return machine.Follow(ctx, u.cfg, u.repairNetwork, u.opt.Log)
+			return machine.Follow(ctx, u.cfg, u.network.Repair, u.opt.Log)
 		})
 	}
 	u.Run("load balancer addresses", statuswriter.New(addresses).Run)
@@ -162,15 +161,6 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxi
 		c.MetricsAddrs = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}
 	}
 	return c
-}
-
-// repairNetwork restores what the kernel has deleted together with an address.
-func (u *up) repairNetwork(ctx context.Context) error {
-	n, err := nodes.Up(ctx, NetworkConfig(u.inst, u.cfg, u.opt.Log))
-	if err == nil {
-		n.Close()
-	}
-	return err
 }
 
 // leaseInterval is how often nodes report that they are alive. The controllers wait 8 s for it.

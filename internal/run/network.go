@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"minato/internal/apply/status"
 	"minato/internal/cluster/kubeconfig"
 	"minato/internal/cluster/nodes"
 	"minato/internal/dataplane/nftables/kernel"
@@ -37,7 +38,7 @@ func (u *up) startNetwork() error {
 		return err
 	}
 	u.OnClose(u.network.Close)
-	u.Run("filter of the host", u.network.KeepFilter)
+	u.Run("host", func(ctx context.Context) error { return u.network.Keep(ctx, u.reportHost) })
 	for _, n := range u.network.Notices {
 		u.Say("  %s; run: %s", n.Problem, n.Command)
 	}
@@ -54,6 +55,15 @@ func (u *up) startNetwork() error {
 		n.DNS.Start(u.of(n, u.Run), u.of(n, u.Serve))
 	}
 	return nil
+}
+
+// reportHost tells the board what was found on the host.
+func (u *up) reportHost(found []nodes.Finding) {
+	var all []status.Finding
+	for _, f := range found {
+		all = append(all, status.Finding{Part: "host", Text: f.Text, Broken: f.Broken})
+	}
+	u.board.Observe("host", all...)
 }
 
 // saveConfig saves the configuration. If it has another kubeconfig than before, the old one loses the cluster's

@@ -11,6 +11,7 @@
 //
 //	config.go                        what the network should be
 //	network.go, look.go              Up, Delete and Look
+//	keep.go, changes.go              reconcile the host while the instance runs
 //	journal.go, namespaces.go        what belongs to the instance, even after a crash
 //	lan.go                           the bridge, and the links of the host and the nodes to it
 //	node.go                          a node: its addresses, routes and source translation

@@ -205,13 +205,13 @@ func TestTwoInstancesKeepEachOthersWayOut(t *testing.T) {
 	}
 }
 
-// keepFilter runs KeepFilter until the host's rules are right.
+// keepFilter runs Keep until the host's rules are right.
 func keepFilter(t *testing.T, n *Network, host netns.NS, right func(rules string) bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		if err := n.KeepFilter(ctx); err != nil {
+		if err := n.Keep(ctx, func([]Finding) {}); err != nil {
 			t.Error(err)
 		}
 	})

@@ -9,7 +9,6 @@ import (
 	"hash/crc32"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/vishvananda/netlink"
 )
@@ -20,7 +19,7 @@ type host struct {
 	*parameters
 	instance string
 	borders  []border
-	// After Up, only KeepFilter uses these:
+	// After Up, only the steps of Keep use these:
 	before  []sysctlChange // parameters that forwarding has changed
 	outside []string       // the outsideLinks in the tables
 }
@@ -71,8 +70,10 @@ func (h *host) join(ctx context.Context, l *lan) error {
 	if err != nil {
 		return err
 	}
-	if err := h.LinkSetAlias(link, owner(h.instance)); err != nil {
-		return fmt.Errorf("mark %s: %w", name, err)
+	if link.Attrs().Alias != owner(h.instance) {
+		if err := h.LinkSetAlias(link, owner(h.instance)); err != nil {
+			return fmt.Errorf("mark %s: %w", name, err)
+		}
 	}
 	var addrs []netip.Prefix
 	for _, b := range h.borders {
@@ -86,13 +87,18 @@ func (h *host) join(ctx context.Context, l *lan) error {
 	return h.setAddresses(link, addrs)
 }
 
-// forward sets the routes of the host, turns forwarding on and opens its firewall for the nodes.
-func (h *host) forward() ([]Notice, error) {
+// setOwnRoutes sets the routes of the borders.
+func (h *host) setOwnRoutes() error {
 	var routes []netlink.Route
 	for _, b := range h.borders {
 		routes = append(routes, b.routes(h.instance)...)
 	}
-	if err := h.setRoutes(routes, h.isOwnRoute); err != nil {
+	return h.setRoutes(routes, h.isOwnRoute)
+}
+
+// forward sets the routes of the host, turns forwarding on and opens its firewall for the nodes.
+func (h *host) forward() ([]Notice, error) {
+	if err := h.setOwnRoutes(); err != nil {
 		return nil, err
 	}
 	if err := h.set(h.ns, forwardingSysctls(h.borders, h.before)); err != nil {
@@ -136,26 +142,29 @@ func (h *host) deleteLinks() error {
 	return err
 }
 
-// filterInterval is the longest time that the host is without its filter after a firewall has deleted it.
-const filterInterval = 2 * time.Second
-
-// KeepFilter recreates the host's table when it was deleted, until ctx ends: a firewall may delete all tables when it
-// is reloaded, and the host would still forward. KeepFilter also updates the table when the outsideLinks have changed.
-func (n *Network) KeepFilter(ctx context.Context) error {
-	tick := time.NewTicker(filterInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
-		if err := n.host.repairFilter(); err != nil {
-			n.host.log.Warn("restoring the packet filter of the host failed; trying again", "error", err)
-		}
+// repairLink restores the host's link into the LAN, if there is a LAN.
+func (n *Network) repairLink(ctx context.Context) ([]Finding, error) {
+	if n.lan == nil {
+		return nil, nil
 	}
+	return nil, n.host.join(ctx, n.lan)
 }
 
+// repairRoutes restores the routes of the host, and those to the pods of a Host node.
+func (n *Network) repairRoutes() error {
+	err := n.host.setOwnRoutes()
+	for _, node := range n.nodes {
+		if node.Host {
+			node.mu.Lock()
+			err = errors.Join(err, node.repairPodRoutes())
+			node.mu.Unlock()
+		}
+	}
+	return err
+}
+
+// repairFilter recreates the host's table when it was deleted: a firewall may delete all tables when it is reloaded,
+// and the host would still forward. It also updates the table when the outsideLinks have changed.
 func (h *host) repairFilter() error {
 	outside, err := outsideLinks(h.space)
 	if err != nil {

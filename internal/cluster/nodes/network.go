@@ -19,6 +19,8 @@ type Network struct {
 	host  *host
 	lan   *lan // nil with a Host node
 	nodes map[string]*node
+
+	keeper keeper
 }
 
 // Notice describes something that the user has to do. Until then, parts of the network may not work.

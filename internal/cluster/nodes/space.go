@@ -168,6 +168,9 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 		}
 	}
 	for _, p := range wanted {
+		if slices.Contains(have, p) {
+			continue
+		}
 		a := &netlink.Addr{IPNet: ipNet(p)}
 		if p.Addr().Is6() {
 			a.Flags = unix.IFA_F_NODAD // we assign all addresses here, so there are no duplicates to detect

@@ -1,0 +1,175 @@
+//go:build linux
+
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Other programs change the host while the instance runs: a VPN, a firewall, NetworkManager. Keep reconciles the host
+// in steps. Each step observes one part, repairs what belongs to the instance, and returns findings about the rest.
+
+// step reconciles one part of the host. It must change nothing if the part is right, because each change wakes Keep.
+type step struct {
+	what  string // completes "cannot repair ..."
+	after change // the step runs after these changes, at the start, and at every tick while it fails
+	run   func(ctx context.Context) ([]Finding, error)
+}
+
+// steps lists all steps in their order. The filter comes first, because it has to exist while the host forwards.
+func (n *Network) steps() []step {
+	const routing = linksChanged | addressesChanged | routesChanged
+	return []step{
+		{"the packet filter of the host", routing | rulesetChanged, repairs(n.host.repairFilter)},
+		{"the link to the nodes", linksChanged | addressesChanged, n.repairLink},
+		{"the routes of the host", routing, repairs(n.repairRoutes)},
+	}
+}
+
+// repairs makes a step of a function that has no findings.
+func repairs(repair func() error) func(context.Context) ([]Finding, error) {
+	return func(context.Context) ([]Finding, error) { return nil, repair() }
+}
+
+// Finding is something about the host that only the user can change.
+type Finding struct {
+	Text   string // the cause, and then the cure
+	Broken bool   // false for a warning
+	Cuts   Way    // the ways that do not work because of it, as far as they are known
+}
+
+// Way is a set of the ways that packets take through the host.
+type Way uint8
+
+// The ways.
+const (
+	HostToNodes   Way = 1 << iota // from the host to node addresses and load balancer addresses
+	PodsToHost                    // from pods and nodes to the API
+	PodsToOutside                 // from pods and nodes to other machines
+	LANToServices                 // from other machines to exposed Services
+)
+
+const (
+	// keepInterval is how often Keep looks at what sends no events.
+	keepInterval = time.Second
+	// debounce lets a program finish a series of changes before the steps run.
+	debounce = 100 * time.Millisecond
+	// maxRest limits the pause after a slow pass.
+	maxRest = 5 * time.Second
+)
+
+// keeper is the state of Keep.
+type keeper struct {
+	mu         sync.Mutex // held during a pass
+	results    []stepResult
+	generation uint32 // of the host's ruleset before the last pass
+
+	findingsMu sync.Mutex
+	findings   []Finding
+}
+
+// stepResult is the outcome of a step's last run.
+type stepResult struct {
+	findings []Finding
+	failures int // in a row
+}
+
+// Keep reconciles the host until ctx ends. It calls report with all findings whenever they have changed.
+func (n *Network) Keep(ctx context.Context, report func([]Finding)) error {
+	events, err := watchChanges(n.host.ns, n.host.concerns)
+	if err != nil {
+		return err
+	}
+	defer events.close()
+	tick := time.NewTicker(keepInterval)
+	defer tick.Stop()
+	var reported []Finding
+	for changed := allChanged; ; {
+		began := time.Now()
+		n.reconcile(ctx, changed)
+		if now := n.Findings(); !slices.Equal(now, reported) {
+			report(now)
+			reported = now
+		}
+		// A pass over a huge routing table or firewall is slow. The rest keeps it to a tenth of the time.
+		sleep(ctx, min(9*time.Since(began), maxRest))
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+			changed = ticked
+		case <-events.arrived:
+			changed = 0
+			sleep(ctx, debounce)
+		}
+		changed |= events.take()
+	}
+}
+
+// Repair runs all steps of Keep once, without waiting for an event. Failures become findings.
+func (n *Network) Repair(ctx context.Context) error {
+	n.reconcile(ctx, allChanged)
+	return ctx.Err()
+}
+
+// Findings returns what the steps have found in their last runs.
+func (n *Network) Findings() []Finding {
+	n.keeper.findingsMu.Lock()
+	defer n.keeper.findingsMu.Unlock()
+	return slices.Clone(n.keeper.findings)
+}
+
+// reconcile runs the steps that the changes concern.
+func (n *Network) reconcile(ctx context.Context, changed change) {
+	k := &n.keeper
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if generation, err := n.host.nft.Generation(); err != nil || generation != k.generation {
+		k.generation, changed = generation, changed|rulesetChanged
+	}
+	steps := n.steps()
+	if k.results == nil {
+		k.results = make([]stepResult, len(steps))
+	}
+	var all []Finding
+	for i, s := range steps {
+		if ctx.Err() != nil {
+			return
+		}
+		if r := &k.results[i]; changed&s.after != 0 || r.failures > 0 && changed&ticked != 0 {
+			r.update(ctx, s)
+		}
+		all = append(all, k.results[i].findings...)
+	}
+	for _, f := range all {
+		if !slices.Contains(k.findings, f) {
+			n.host.log.Warn("found a problem on the host", "problem", f.Text)
+		}
+	}
+	k.findingsMu.Lock()
+	defer k.findingsMu.Unlock()
+	k.findings = all
+}
+
+// update runs a step. Only repeated errors are reported: a step may fail because another program is changing the same
+// part at that moment.
+func (r *stepResult) update(ctx context.Context, s step) {
+	const tolerated = 2
+	findings, err := s.run(ctx)
+	if err == nil {
+		*r = stepResult{findings: findings}
+	} else if r.failures++; r.failures > tolerated {
+		r.findings = append(findings, Finding{Text: fmt.Sprintf("cannot repair %s: %v", s.what, err), Broken: true})
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
