@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"syscall"
 )
 
-// Write replaces the content of a file. Only the owner can read the file. Concurrent calls must use different files.
+// Write replaces the content of a file, and returns when the new content is on the disk. Only the owner can read the
+// file. Concurrent calls must use different files.
 func Write(file string, data []byte) error {
 	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -17,8 +20,26 @@ func Write(file string, data []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
 		err = os.Rename(file+".new", file)
 	}
+	if err == nil {
+		err = SyncDir(filepath.Dir(file))
+	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", file, err)
 	}
 	return nil
+}
+
+// SyncDir writes the entries of a folder to the disk. Until then, a power failure can undo the creation, renaming or
+// removal of a file in it.
+func SyncDir(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	err = f.Sync()
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) { // as on the shared folders of a VM
+		return nil
+	}
+	return err
 }
