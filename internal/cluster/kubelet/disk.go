@@ -74,14 +74,12 @@ func (d podDisk) prune(ctx context.Context, id identity, runtime *kubecontainer.
 	seen := make(map[string]int)
 	for _, s := range runtime.ContainerStatuses {
 		seen[s.Name]++
-		if seen[s.Name] <= 2 || s.State != kubecontainer.ContainerStateExited {
-			continue
+		switch {
+		case seen[s.Name] == 1:
+			errs = append(errs, d.removeFiles(id, s))
+		case seen[s.Name] > 2 && s.State == kubecontainer.ContainerStateExited:
+			errs = append(errs, d.runtime.RemoveContainer(ctx, s.ID.ID))
 		}
-		err := d.runtime.RemoveContainer(ctx, s.ID.ID)
-		if err == nil {
-			err = d.removeFiles(id, s)
-		}
-		errs = append(errs, err)
 	}
 	for i, s := range runtime.SandboxStatuses {
 		if i == 0 || isReady(s) {
@@ -96,15 +94,24 @@ func (d podDisk) prune(ctx context.Context, id identity, runtime *kubecontainer.
 	return errors.Join(errs...)
 }
 
-// removeFiles removes the logs of a removed container, including rotated ones, and its termination message.
-func (d podDisk) removeFiles(id identity, s *kubecontainer.Status) error {
-	attempt := strconv.Itoa(s.RestartCount)
-	log := filepath.Join(d.runtime.logDir(id), s.Name, attempt+".log")
-	files, err := filepath.Glob(log + ".*")
-	for _, file := range append(files, log, filepath.Join(d.volumes.PodDir(id.uid), "containers", s.Name, attempt)) {
-		err = errors.Join(err, os.RemoveAll(file))
+// removeFiles removes the logs, including rotated ones, and the termination messages of the instances of a container
+// that are older than the last two. The runtime may have lost these instances, for example by `minato down`.
+func (d podDisk) removeFiles(id identity, newest *kubecontainer.Status) error {
+	var errs []error
+	for _, dir := range []string{d.runtime.logDir(id), filepath.Join(d.volumes.PodDir(id.uid), "containers")} {
+		dir = filepath.Join(dir, newest.Name)
+		files, err := os.ReadDir(dir)
+		if !errors.Is(err, os.ErrNotExist) {
+			errs = append(errs, err)
+		}
+		for _, file := range files {
+			number, _, _ := strings.Cut(file.Name(), ".")
+			if attempt, err := strconv.Atoi(number); err == nil && attempt < newest.RestartCount-1 {
+				errs = append(errs, os.RemoveAll(filepath.Join(dir, file.Name())))
+			}
+		}
 	}
-	return err
+	return errors.Join(errs...)
 }
 
 // remove removes the stopped containers, the sandboxes and the files of a pod.

@@ -20,7 +20,7 @@
 //	worker.go        worker: syncs one pod; terminate.go ends it
 //	admit.go         admission: may a pod run or grow on this node?
 //	plan.go          plan: the differences between a pod and its containers; execute.go carries them out
-//	start.go         containerStarter, podStarter: pull, create, start, back off
+//	start.go         containerStarter, podStarter: pull, create, start; backoff.go delays restarts
 //	pull.go          imagePuller
 //	sandbox.go       podConfigs: the configuration of sandboxes; container.go, security.go and names.go: of containers
 //	sources.go       podSources: Services, ConfigMaps and Secrets for variables and volumes

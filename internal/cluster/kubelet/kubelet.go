@@ -26,7 +26,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
-	"k8s.io/client-go/util/flowcontrol"
 	internalapi "k8s.io/cri-api/pkg/apis"
 	"k8s.io/kubernetes/pkg/kubelet/network/dns"
 	kubetypes "k8s.io/kubernetes/pkg/kubelet/types"
@@ -193,8 +192,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 	return &podServices{
 		client: cfg.Client, runtime: runtime, disk: podDisk{runtime, volumes}, volumes: volumes, tokens: tokens,
 		configs: configs, stopper: stopper, monitor: monitor, recorder: recorder, log: cfg.Log, hostIPs: cfg.Addresses,
-		starter: &containerStarter{runtime, images, configs, hooks, stopper, recorder, cfg.Log,
-			flowcontrol.NewBackOff(backOffBase, backOffLimit)},
+		starter:  &containerStarter{runtime, images, configs, hooks, stopper, recorder, cfg.Log},
 		statuses: newStatusWriter(cfg.Client, cfg.Log),
 	}
 }

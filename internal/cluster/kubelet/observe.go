@@ -34,14 +34,17 @@ const (
 
 const runtimeName = "containerd"
 
-// observe reads the sandboxes and containers of a pod from the runtime, the newest first.
+// observe reads the sandboxes and containers of a pod from the runtime, the newest first. The attempt decides
+// which one is newer, because the clock may have been set back in between, as on a board without a battery.
 func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer.PodStatus, error) {
 	status := &kubecontainer.PodStatus{ID: pod.uid, Name: pod.name, Namespace: pod.namespace, TimeStamp: time.Now()}
 	sandboxes, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: selectPod(pod.uid)})
 	if err != nil {
 		return nil, fmt.Errorf("list sandboxes: %w", err)
 	}
-	slices.SortFunc(sandboxes, func(a, b *cri.PodSandbox) int { return cmp.Compare(b.CreatedAt, a.CreatedAt) })
+	slices.SortFunc(sandboxes, func(a, b *cri.PodSandbox) int {
+		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
+	})
 	for i, sandbox := range sandboxes {
 		response, err := r.PodSandboxStatus(ctx, sandbox.Id, false)
 		if err != nil {
@@ -58,7 +61,9 @@ func (r *nodeRuntime) observe(ctx context.Context, pod identity) (*kubecontainer
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(containers, func(a, b *cri.Container) int { return cmp.Compare(b.CreatedAt, a.CreatedAt) })
+	slices.SortFunc(containers, func(a, b *cri.Container) int {
+		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
+	})
 	for _, container := range containers {
 		response, err := r.ContainerStatus(ctx, container.Id, false)
 		if err != nil {

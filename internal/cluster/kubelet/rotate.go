@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"time"
 
@@ -23,6 +22,9 @@ const (
 	logFiles  = 5
 	logPeriod = 10 * time.Second
 )
+
+// logSuffix is the time layout of the end of a rotated log's name.
+const logSuffix = ".20060102-150405"
 
 // rotateLogs rotates the logs of running containers until ctx ends. As in upstream, `kubectl logs` only shows the
 // newest file.
@@ -57,18 +59,23 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(file, file+"."+time.Now().UTC().Format("20060102-150405")); err != nil {
+	rotated, err := filepath.Glob(file + ".*") // sorted, and so by time
+	if err != nil {
+		return err
+	}
+	at := time.Now().UTC().Truncate(time.Second)
+	for _, name := range rotated { // the new name comes last even if the clock was set back
+		if before, err := time.Parse(logSuffix, filepath.Ext(name)); err == nil && !at.After(before) {
+			at = before.Add(time.Second)
+		}
+	}
+	if err := os.Rename(file, file+at.Format(logSuffix)); err != nil {
 		return err
 	}
 	if err := runtime.ReopenContainerLog(ctx, c.Id); err != nil {
 		return fmt.Errorf("reopen the log of container %s: %w", c.GetMetadata().GetName(), err)
 	}
-	rotated, err := filepath.Glob(file + ".*")
-	if err != nil {
-		return err
-	}
-	slices.Sort(rotated) // by time
-	for _, old := range rotated[:max(0, len(rotated)-(logFiles-1))] {
+	for _, old := range rotated[:max(0, len(rotated)-(logFiles-2))] {
 		err = errors.Join(err, os.Remove(old))
 	}
 	return err

@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/grpc/status"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/util/flowcontrol"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 	"k8s.io/kubernetes/pkg/kubelet/events"
@@ -69,13 +68,13 @@ type containerStarter struct {
 	stopper  *containerStopper
 	recorder *recorder
 	log      *slog.Logger
-	restarts *flowcontrol.Backoff
 }
 
 // podStarter starts the containers of one pod, and remembers why some of them do not start.
 type podStarter struct {
 	*containerStarter
-	waiting map[string]waiting // by container name
+	waiting  map[string]waiting         // by container name
+	restarts map[string]*restartBackOff // by container name
 }
 
 // start starts one container, unless it is in back-off. If it did not start, wait is the time until the next attempt.
@@ -133,27 +132,27 @@ func (s podStarter) retryLoaded(pod *v1.Pod, images []string) {
 	}
 }
 
-// backOff returns a *startError while a container that has ended has to wait for its restart. The first restart is
-// immediate; then the wait is 10 s, doubled each time up to 300 s, and starts over after 10 minutes without a failure
-// (doBackOff of pkg/kubelet/kuberuntime).
-func (s *containerStarter) backOff(pod *v1.Pod, c *v1.Container, runtime *kubecontainer.PodStatus) error {
+// backOff returns a *startError while a container that has ended has to wait for its restart.
+func (s podStarter) backOff(pod *v1.Pod, c *v1.Container, runtime *kubecontainer.PodStatus) error {
 	i := slices.IndexFunc(runtime.ContainerStatuses, func(s *kubecontainer.Status) bool {
 		return s.Name == c.Name && s.State == kubecontainer.ContainerStateExited
 	})
 	if i < 0 {
 		return nil
 	}
-	ended := runtime.ContainerStatuses[i].FinishedAt
-	key := fmt.Sprintf("%s_%s_%x", pod.UID, c.Name, kubecontainer.HashContainer(c))
-	if !s.restarts.IsInBackOffSince(key, ended) {
-		s.restarts.Next(key, ended)
+	b := s.restarts[c.Name]
+	if hash := kubecontainer.HashContainer(c); b == nil || b.hash != hash {
+		b = &restartBackOff{hash: hash}
+		s.restarts[c.Name] = b
+	}
+	due, ok := b.take(runtime.ContainerStatuses[i])
+	if ok {
 		return nil
 	}
-	delay := s.restarts.Get(key)
 	s.recorder.container(pod, c, v1.EventTypeWarning, events.BackOffStartContainer,
 		fmt.Sprintf("Back-off restarting failed container %s in pod %s", c.Name, podFormat(pod)))
-	message := fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", delay, c.Name, podFormat(pod))
-	return &startError{reasonCrashLoop, message, ended.Add(delay)}
+	message := fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", b.delay, c.Name, podFormat(pod))
+	return &startError{reasonCrashLoop, message, due}
 }
 
 // run pulls, creates and starts one container, and runs its postStart hook (startContainer of pkg/kubelet/kuberuntime).

@@ -110,7 +110,9 @@ func (r report) conditions(s *v1.PodStatus) {
 			c.Status, c.Reason, c.Message = v1.ConditionFalse, "NodeShutdown", "The node is being stopped"
 		}
 		c.LastTransitionTime = metav1.Now()
-		if _, old := podutil.GetPodConditionFromList(r.old.Conditions, c.Type); old != nil && old.Status == c.Status {
+		_, old := podutil.GetPodConditionFromList(r.old.Conditions, c.Type)
+		// A time in the future is not kept, because controllers count minReadySeconds from it.
+		if old != nil && old.Status == c.Status && old.LastTransitionTime.Unix() <= c.LastTransitionTime.Unix() {
 			c.LastTransitionTime = old.LastTransitionTime
 		}
 		s.Conditions = append(s.Conditions, c)

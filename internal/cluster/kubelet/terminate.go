@@ -44,9 +44,7 @@ func (w *worker) terminate(ctx context.Context) error {
 		return err
 	}
 	w.statuses.forget(w.id.uid)
-	for _, s := range runtime.ContainerStatuses {
-		w.monitor.Forget(s.ID.ID)
-	}
+	w.starter.images.forgetPod(w.id.uid)
 	w.tokens.forget(w.id.uid)
 	return w.disk.remove(context.WithoutCancel(ctx), w.id, runtime) // quick, so it ignores the end of ctx
 }

@@ -65,6 +65,8 @@ type worker struct {
 	status   v1.PodStatus
 	reported bool          // status is the last one that was reported
 	retry    time.Duration // after the next error
+	started  time.Time     // status.StartTime on the monotonic clock
+	probed   []string      // IDs of the containers that the monitor watches
 }
 
 // verdict is the reason why a node ends a pod.
@@ -76,7 +78,7 @@ type verdict struct {
 func newWorker(s *podServices, id identity) *worker {
 	return &worker{
 		podServices: s, id: id, desired: desiredPod{changed: wake.New()},
-		starts: podStarter{s.starter, make(map[string]waiting)},
+		starts: podStarter{s.starter, make(map[string]waiting), make(map[string]*restartBackOff)},
 		mounts: podVolumes{Volumes: s.volumes, sources: s.configs.sources, recorder: s.recorder},
 		resizer: podResizer{
 			cgroup: s.runtime.cgroup(id), file: filepath.Join(s.volumes.PodDir(id.uid), "resources.json"),
@@ -193,9 +195,17 @@ func (w *worker) soonest(next time.Duration) time.Duration {
 		next = earlier(next, time.Until(w.mounts.renew))
 	}
 	if d := deadline(w.pod); d > 0 {
-		next = earlier(next, time.Until(w.status.StartTime.Add(d)))
+		next = earlier(next, d-w.active())
 	}
 	return next
+}
+
+// active returns how long the pod has been on the node. A start time in the future does not extend its deadline.
+func (w *worker) active() time.Duration {
+	if w.started.IsZero() {
+		w.started = monotonic(w.status.StartTime.Time)
+	}
+	return max(time.Since(w.started), time.Since(w.status.StartTime.Time))
 }
 
 // earlier returns the shorter wait; for a, 0 means "no wait".
@@ -221,7 +231,7 @@ func (w *worker) verdict() *verdict {
 	if evicted := w.desired.eviction(); evicted != nil {
 		return evicted
 	}
-	if d := deadline(w.pod); d > 0 && time.Since(w.status.StartTime.Time) >= d {
+	if d := deadline(w.pod); d > 0 && w.active() >= d {
 		return &verdict{event: v1.EventTypeNormal, reason: "DeadlineExceeded",
 			message: "Pod was active on the node longer than the specified deadline"}
 	}
@@ -295,10 +305,10 @@ func (w *worker) kill(ctx context.Context, runtime *kubecontainer.PodStatus, why
 
 // watch probes the running containers, and no others.
 func (w *worker) watch(runtime *kubecontainer.PodStatus) {
+	var probed []string
 	for _, s := range runtime.ContainerStatuses {
 		spec := kubecontainer.GetContainerSpec(w.pod, s.Name)
 		if s.State != kubecontainer.ContainerStateRunning || spec == nil {
-			w.monitor.Forget(s.ID.ID)
 			continue
 		}
 		c := probe.Container{ID: s.ID.ID, Pod: w.pod, Spec: spec, StartedAt: s.StartedAt,
@@ -308,7 +318,14 @@ func (w *worker) watch(runtime *kubecontainer.PodStatus) {
 			c.WasStarted, c.WasReady = isTrue(before.Started), before.Ready
 		}
 		w.monitor.Watch(c)
+		probed = append(probed, c.ID)
 	}
+	for _, id := range w.probed {
+		if !slices.Contains(probed, id) {
+			w.monitor.Forget(id)
+		}
+	}
+	w.probed = probed
 }
 
 // report computes the status and has it written. stopped says that no container runs or will run; why is nil unless the

@@ -196,6 +196,9 @@ func (r *Runtime) RunPodSandbox(_ context.Context, config *cri.PodSandboxConfig,
 			if s.ready && s.config.Metadata.Uid == config.Metadata.Uid {
 				panic("a second sandbox beside a ready one of pod " + config.Metadata.Name)
 			}
+			if s.config.Metadata.Uid == config.Metadata.Uid && s.config.Metadata.Attempt == config.Metadata.Attempt {
+				return status.Errorf(codes.Unknown, "failed to reserve sandbox name of pod %s", config.Metadata.Name)
+			}
 		}
 		id = r.id("sandbox")
 		r.sandboxes[id] = &sandbox{config: config, ready: true, created: r.now()}

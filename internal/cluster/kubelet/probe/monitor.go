@@ -170,8 +170,8 @@ func (m *Monitor) startup(ctx context.Context, w *watch, spec *v1.Probe) (starte
 // repeat sends a probe right after its initial delay, and then once per period. It calls decide when the same result
 // has come as many times in a row as its threshold requires. It ends when decide returns false.
 func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind string, decide func(Result) bool) {
-	first := time.Until(w.StartedAt.Add(time.Duration(spec.InitialDelaySeconds) * time.Second))
-	timer := time.NewTimer(max(0, first))
+	ran := max(0, time.Since(w.StartedAt)) // the start is in the future if the clock was set back
+	timer := time.NewTimer(max(0, time.Duration(spec.InitialDelaySeconds)*time.Second-ran))
 	defer timer.Stop()
 	var last Result
 	var run int32

@@ -27,7 +27,9 @@ func (s Server) instances(ctx context.Context, pod *v1.Pod, container string) ([
 	list, err := s.Runtime.ListContainers(ctx, &cri.ContainerFilter{LabelSelector: map[string]string{
 		kubelettypes.KubernetesPodUIDLabel: string(pod.UID), kubelettypes.KubernetesContainerNameLabel: container,
 	}})
-	slices.SortFunc(list, func(a, b *cri.Container) int { return cmp.Compare(b.CreatedAt, a.CreatedAt) })
+	slices.SortFunc(list, func(a, b *cri.Container) int { // not by time: the clock may have been set back
+		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())
+	})
 	return list, err
 }
 
