@@ -56,19 +56,16 @@ func poolsOfConfigMap(o *corev1.ConfigMap) *PoolConfig {
 // parsePoolConfig reads the text strictly. An unknown key is an error, because it may be the one that matters. The
 // parts for BGP are not read.
 func parsePoolConfig(text string) (*PoolConfig, error) {
-	var document, more yaml.Node
 	d := yaml.NewDecoder(strings.NewReader(text))
-	switch err := d.Decode(&document); {
+	document, err := nextDocument(d)
+	switch {
 	case errors.Is(err, io.EOF):
 		return &PoolConfig{}, nil
 	case err != nil:
 		return nil, fmt.Errorf("not valid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
 	}
-	if err := d.Decode(&more); !errors.Is(err, io.EOF) {
-		return nil, errors.New("there is more than one YAML document; put everything into the first")
-	}
 	p := poolParser{config: &PoolConfig{}}
-	err := fields(document.Content[0], "the configuration", map[string]field{
+	err = fields(document, "the configuration", map[string]field{
 		"address-pools":   func(n *yaml.Node) error { return each(n, "address-pools", p.pool) },
 		"peers":           p.unsupported("peers"),
 		"bgp-communities": p.unsupported("bgp-communities"),
@@ -77,7 +74,26 @@ func parsePoolConfig(text string) (*PoolConfig, error) {
 	if err != nil {
 		return nil, err
 	}
+	const ignored = "only the first YAML document is read; put everything into it" // as in MetalLB
+	if more, err := nextDocument(d); err == nil {
+		p.unused(more, ignored)
+	} else if !errors.Is(err, io.EOF) {
+		p.config.Unused = append(p.config.Unused, ignored)
+	}
 	return p.config, nil
+}
+
+// nextDocument returns the content of the next document that has any. At the end, the error is io.EOF.
+func nextDocument(d *yaml.Decoder) (*yaml.Node, error) {
+	for {
+		var document yaml.Node
+		if err := d.Decode(&document); err != nil {
+			return nil, err
+		}
+		if content := document.Content[0]; content.Kind != yaml.ScalarNode || content.Tag != "!!null" {
+			return content, nil
+		}
+	}
 }
 
 // poolParser builds a PoolConfig.

@@ -91,7 +91,6 @@ func TestAConfigurationIsReadStrictly(t *testing.T) {
 	const pool = "address-pools:\n- name: a\n  protocol: layer2\n"
 	for _, tt := range []struct{ name, text, want string }{
 		{"no YAML", "address-pools: [", "not valid YAML: line 1:"},
-		{"two documents", "peers: []\n---\naddress-pools: []\n", "more than one YAML document"},
 		{"not a mapping", "- a\n", "line 1: the configuration must be a mapping"},
 		{"unknown key", "address-pool: []\n",
 			`line 1: unknown key "address-pool", the configuration has the keys address-pools, bfd-profiles, bgp-communities, peers`},
@@ -140,9 +139,32 @@ func TestAConfigMapWithoutTheKeyIsAnError(t *testing.T) {
 }
 
 func TestAnEmptyConfigurationHasNoPools(t *testing.T) {
-	for _, text := range []string{"", "# nothing yet\n", "address-pools:\n"} {
+	for _, text := range []string{"", "# nothing yet\n", "address-pools:\n", "---\n", "---\n# nothing yet\n---\n"} {
 		if c := pools(t, text); c.Err != nil || len(c.Pools) > 0 {
 			t.Errorf("%q: %v, %d pools", text, c.Err, len(c.Pools))
+		}
+	}
+}
+
+// MetalLB reads only the first document, so a configuration that it has accepted can have anything after that.
+func TestOnlyTheFirstDocumentCounts(t *testing.T) {
+	const pool = "address-pools:\n- name: a\n  protocol: layer2\n  addresses: [192.0.2.1/32]\n"
+	const ignored = "only the first YAML document is read; put everything into it"
+	for _, tt := range []struct{ text, unused string }{
+		{pool + "---\n", ""},
+		{pool + "---", ""},
+		{pool + "...\n", ""},
+		{pool + "--- # end\n\n# nothing\n---\n", ""},
+		{"---\n" + pool, ""},
+		{"# pools\n---\n---\n" + pool + "---\n", ""},
+		{"\ufeff" + strings.ReplaceAll("---\n"+pool+"---\n", "\n", "\r\n"), ""},
+		{pool + "---\n" + pool, "line 6: " + ignored},
+		{pool + "---\n---\nkind: Service\n---\nkind: Pod\n", "line 7: " + ignored},
+		{pool + "---\na: [\n", ignored},
+	} {
+		c := pools(t, tt.text)
+		if c.Err != nil || len(c.Pools) != 1 || strings.Join(c.Unused, "; ") != tt.unused {
+			t.Errorf("%q: %v, %d pools, unused %q", tt.text, c.Err, len(c.Pools), c.Unused)
 		}
 	}
 }
