@@ -87,7 +87,8 @@ func (s *Server) metrics() http.Handler {
 func withLoopback(addrs []netip.Addr) []netip.Addr {
 	all := slices.Clone(addrs)
 	for _, loopback := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
-		if slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Is6() == loopback.Is6() }) {
+		sameFamily := func(a netip.Addr) bool { return a.Is6() == loopback.Is6() }
+		if slices.ContainsFunc(addrs, sameFamily) && !slices.Contains(addrs, loopback) {
 			all = append(all, loopback)
 		}
 	}

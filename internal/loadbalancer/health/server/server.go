@@ -92,7 +92,8 @@ func New(cfg Config) *Server {
 	if cfg.MetricsAddrs == nil {
 		cfg.MetricsAddrs = withLoopback(cfg.Addrs)
 	}
-	return &Server{cfg: cfg, figures: newFigures(cfg.Progress), addrs: cfg.Addrs, ports: map[model.ServiceName]*port{}}
+	return &Server{cfg: cfg, figures: newFigures(cfg.Progress), addrs: withLoopback(cfg.Addrs),
+		ports: map[model.ServiceName]*port{}}
 }
 
 // Name is the name of the component in the status.
@@ -119,14 +120,16 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 }
 
 // take plans next. If the node's NodePort addresses have changed, it closes all ports, so that Publish opens them at
-// the new addresses. Like kube-proxy, it answers health checks at the same addresses as NodePorts.
+// the new addresses. Like kube-proxy, it answers health checks at the same addresses as NodePorts, which include the
+// loopback unless --nodeport-addresses excludes it.
 func (s *Server) take(next *model.Snapshot) {
 	s.plan = s.plan.Next(next)
 	s.node.Store(next.Node)
 	if next.Node == nil || len(next.Node.Addrs) == 0 {
 		return
 	}
-	addrs := append(next.Node.NodePortAddrs(false), next.Node.NodePortAddrs(true)...)
+	addrs := slices.DeleteFunc(withLoopback(next.Node.Addrs),
+		func(a netip.Addr) bool { return !next.Node.AnswersNodePorts(a) })
 	if slices.Equal(addrs, s.addrs) {
 		return
 	}

@@ -195,6 +195,22 @@ func TestAnswersForEachFamily(t *testing.T) {
 	w.expect("["+addr6+"]:30081", "/", `503 weight "0"`)
 }
 
+// The tutorial "Using Source IP" of Kubernetes asks at localhost.
+func TestTheLoopbackAnswersIfItAnswersNodePorts(t *testing.T) {
+	w := newWorld(t, 0)
+	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
+	w.expect("127.0.0.1:30081", "/healthz", `200 weight "1"`)
+	w.expect("[::1]:30081", "/healthz", `503 weight "0"`)
+	w.update(func(e *model.Edit) {
+		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4)},
+			NodePorts: []netip.Prefix{netip.MustParsePrefix(addr4 + "/32")}})
+	})
+	w.expect(addr4+":30081", "/healthz", `200 weight "1"`)
+	if r, err := w.get("127.0.0.1:30081", "/healthz"); err == nil {
+		t.Errorf("the loopback answers %s, although --nodeport-addresses excludes it", r)
+	}
+}
+
 func TestPortsFollowTheServices(t *testing.T) {
 	w := newWorld(t, 0)
 	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
