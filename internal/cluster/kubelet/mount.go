@@ -6,9 +6,11 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 	"k8s.io/kubernetes/pkg/kubelet/events"
 
 	"minato/internal/cluster/kubelet/volumes"
@@ -30,13 +32,22 @@ type podVolumes struct {
 
 // sync makes the volumes and refreshes them periodically, or at once if they are stale. After the first time, an error
 // leaves them as they are.
-func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, ips []string, stale bool) error {
+func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, runtime *kubecontainer.PodStatus, stale bool) error {
+	if !slices.ContainsFunc(runtime.ContainerStatuses, mayRun) {
+		removed, err := v.RemoveSecretsOnDisk(pod)
+		if removed {
+			v.mounted = nil
+		}
+		if err != nil {
+			return err
+		}
+	}
 	stale = stale || v.shown == nil || !maps.Equal(v.shown.Labels, pod.Labels) ||
 		!maps.Equal(v.shown.Annotations, pod.Annotations)
 	if v.mounted != nil && !stale && time.Now().Before(v.renew) {
 		return nil
 	}
-	src, err := v.sources.get(ctx, pod, ips)
+	src, err := v.sources.get(ctx, pod, runtime.IPs)
 	if err != nil {
 		return err
 	}

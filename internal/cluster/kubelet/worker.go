@@ -152,7 +152,7 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 	if why := w.verdict(); why != nil || terminal(w.status.Phase) {
 		return 0, w.end(ctx, runtime, why)
 	}
-	if err := w.mounts.sync(ctx, w.pod, runtime.IPs, w.desired.takeStale()); err != nil {
+	if err := w.mounts.sync(ctx, w.pod, runtime, w.desired.takeStale()); err != nil {
 		return 0, err
 	}
 	w.starts.retryLoaded(w.pod, w.desired.takeLoaded())
@@ -240,6 +240,7 @@ func (w *worker) verdict() *verdict {
 
 // end stops the remaining containers of a pod that has succeeded, failed, outlived its deadline or been evicted. The
 // stopped containers are kept, unless the pod was evicted, so that their logs can be read until the pod is deleted.
+// Its volumes are removed, as upstream does.
 func (w *worker) end(ctx context.Context, runtime *kubecontainer.PodStatus, why *verdict) error {
 	if terminal(w.status.Phase) {
 		why = nil // it ended before
@@ -262,22 +263,21 @@ func (w *worker) end(ctx context.Context, runtime *kubecontainer.PodStatus, why 
 	}
 	w.watch(runtime)
 	w.report(runtime, true, why)
+	w.mounts.mounted = nil
 	if eviction.PodIsEvicted(w.status) {
-		w.mounts.mounted = nil
 		_, err := w.disk.discard(ctx, w.id.uid)
 		return err
 	}
-	return nil
+	return w.volumes.Release(w.id.uid)
 }
 
 // live reports whether a container runs or a sandbox is up.
 func live(runtime *kubecontainer.PodStatus) bool {
-	for _, s := range runtime.ContainerStatuses {
-		if s.State == kubecontainer.ContainerStateRunning || s.State == kubecontainer.ContainerStateUnknown {
-			return true
-		}
-	}
-	return slices.ContainsFunc(runtime.SandboxStatuses, isReady)
+	return slices.ContainsFunc(runtime.ContainerStatuses, mayRun) || slices.ContainsFunc(runtime.SandboxStatuses, isReady)
+}
+
+func mayRun(s *kubecontainer.Status) bool {
+	return s.State == kubecontainer.ContainerStateRunning || s.State == kubecontainer.ContainerStateUnknown
 }
 
 // kill stops the pod's containers. The runtime writes to the disk to stop a container, which fails on a full disk. So

@@ -7,6 +7,7 @@ package mounts
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -17,6 +18,12 @@ import (
 // RemoveBelow detaches everything that is mounted below the folders, the newest mount first. The folders themselves may
 // be mount points and stay mounted. RemoveBelow continues after errors and returns all of them.
 func RemoveBelow(dirs ...string) error {
+	dirs = slices.Clone(dirs)
+	for i, dir := range dirs { // the kernel lists mount points without symbolic links
+		if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+			dirs[i] = resolved
+		}
+	}
 	below, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
 		return !slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(m.Mountpoint, dir+"/") }), false
 	})

@@ -5,6 +5,7 @@
 //
 // Volumes with content from the API are written by upstream's AtomicWriter, so a container sees either all of an update
 // or nothing of it. Sync is called again to update them. It does not write what has not changed.
+// Volumes that can hold Secrets or tokens are in memory.
 //
 // The package does not support CSI or quotas.
 package volumes
@@ -23,8 +24,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
-	kubeletconfig "k8s.io/kubernetes/pkg/kubelet/apis/config"
-	"k8s.io/kubernetes/pkg/kubelet/cm"
 	envutil "k8s.io/kubernetes/pkg/kubelet/util/env"
 	"k8s.io/kubernetes/pkg/volume"
 	volumeutil "k8s.io/kubernetes/pkg/volume/util"
@@ -93,6 +92,9 @@ func (v Volumes) sync(ctx context.Context, pod *v1.Pod, spec *v1.Volume, src env
 		return Volume{}, nil // the runtime mounts the image into each container
 	}
 	payload, err := v.payload(pod, spec, src)
+	if err == nil && inMemory(spec) {
+		err = v.secretDir(pod, dir)
+	}
 	if err != nil {
 		return Volume{}, err
 	}
@@ -117,39 +119,6 @@ func (v Volumes) emptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource
 		return err
 	}
 	return os.Rename(tmp, dir)
-}
-
-// memoryDir mounts a tmpfs, unless dir is a mount point already. After a reboot, it is mounted again.
-func (v Volumes) memoryDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
-	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return err
-	}
-	mounted, err := mount.NewWithoutSystemd("").IsMountPoint(dir)
-	if err != nil || mounted {
-		return err
-	}
-	options := fmt.Sprintf("mode=0777,size=%d", v.memoryLimit(pod, spec))
-	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, options); err != nil {
-		return os.NewSyscallError("mount tmpfs", err)
-	}
-	if err := own(pod, dir, false); err != nil {
-		return errors.Join(err, unmount(dir))
-	}
-	return nil
-}
-
-// memoryLimit returns the smallest of three limits: the volume's own, the memory limit of the pod, and the memory of
-// the node (calculateEmptyDirMemorySize of pkg/volume/emptydir).
-func (v Volumes) memoryLimit(pod *v1.Pod, spec *v1.EmptyDirVolumeSource) int64 {
-	limit := v.Memory.Value()
-	if pods := cm.ResourceConfigForPod(pod, false, cm.QuotaPeriod, false,
-		kubeletconfig.NoneMemoryReservationPolicy).Memory; pods != nil && *pods > 0 {
-		limit = min(limit, *pods)
-	}
-	if spec.SizeLimit != nil && spec.SizeLimit.Value() > 0 {
-		limit = min(limit, spec.SizeLimit.Value())
-	}
-	return limit
 }
 
 // write writes files into dir atomically. It also makes the mount points of other volumes that a container mounts below
@@ -266,31 +235,46 @@ func (v Volumes) Subpath(pod *v1.Pod, container string, index int, name string, 
 
 // Remove removes the folder of a pod with all its volumes. A second call does nothing.
 func (v Volumes) Remove(uid types.UID) error {
-	dir := v.PodDir(uid)
-	volumes, err := os.ReadDir(filepath.Join(dir, "volumes"))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := v.Release(uid); err != nil {
 		return err
 	}
-	paths := subpath.New(mount.NewWithoutSystemd(""))
-	subpaths, err := os.ReadDir(filepath.Join(dir, "volume-subpaths"))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	for _, entry := range subpaths {
-		if err := paths.CleanSubPaths(dir, entry.Name()); err != nil {
-			return fmt.Errorf("remove subPaths of volume %s: %w", entry.Name(), err)
-		}
-	}
-	for _, entry := range volumes {
-		if err := unmount(filepath.Join(dir, "volumes", entry.Name())); err != nil {
+	return os.RemoveAll(v.PodDir(uid))
+}
+
+// Release removes the volumes of a pod whose containers have ended, and keeps its other files. The data of persistent
+// volumes and of hostPaths stays.
+func (v Volumes) Release(uid types.UID) error {
+	for _, folder := range []string{"volume-subpaths", "volumes"} {
+		entries, err := os.ReadDir(filepath.Join(v.PodDir(uid), folder))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
+		for _, entry := range entries {
+			if err := v.removeVolume(uid, entry.Name()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// removeVolume unmounts and removes one volume, with its subPaths.
+func (v Volumes) removeVolume(uid types.UID, name string) error {
+	if _, err := os.Stat(filepath.Join(v.PodDir(uid), "volume-subpaths", name)); !errors.Is(err, fs.ErrNotExist) {
+		if err := subpath.New(mount.NewWithoutSystemd("")).CleanSubPaths(v.PodDir(uid), name); err != nil {
+			return fmt.Errorf("remove subPaths of volume %s: %w", name, err)
+		}
+	}
+	dir := filepath.Join(v.PodDir(uid), "volumes", name)
+	if err := unmount(dir); err != nil {
+		return err
 	}
 	return os.RemoveAll(dir)
 }
 
 func unmount(path string) error {
-	err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW)
+	// Detach, because a program that scans the state folder would keep the mount busy.
+	err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
 	if err == nil || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
 		return nil
 	}
