@@ -68,6 +68,10 @@ func (s *Server) show(p *route.Plan) {
 	for _, p := range gone {
 		p.update(nil)
 	}
+	for _, name := range p.DeletedIngresses(old.plan) {
+		s.counters.forget(name)
+		s.limiters.forget(name)
+	}
 }
 
 // certificate is the one for a client's SNI, else the default one.

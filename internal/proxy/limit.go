@@ -78,6 +78,13 @@ func (l *limiters) add(i model.IngressName, limits *model.Limits, now time.Time)
 	return l.all[i]
 }
 
+// forget frees the limiter of a deleted Ingress.
+func (l *limiters) forget(i model.IngressName) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.all, i)
+}
+
 // maxClients bounds the memory of a rate. When it has seen so many clients, it forgets those that were not seen since
 // it last did so.
 const maxClients = 1 << 16

@@ -37,6 +37,7 @@ var (
 type counters struct {
 	active  atomic.Int64
 	buffers buffers
+	exists  func(model.IngressName) bool
 
 	mu        sync.RWMutex
 	ingresses map[model.IngressName]*figures
@@ -66,9 +67,18 @@ func (c *counters) of(name model.IngressName) *figures {
 	defer c.mu.Unlock()
 	if f = c.ingresses[name]; f == nil {
 		f = new(figures)
-		c.ingresses[name] = f
+		if name == (model.IngressName{}) || c.exists(name) { // a request can outlive its Ingress
+			c.ingresses[name] = f
+		}
 	}
 	return f
+}
+
+// forget frees the figures of a deleted Ingress.
+func (c *counters) forget(name model.IngressName) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.ingresses, name)
 }
 
 // ended counts a request.
@@ -99,17 +109,12 @@ func (s *Server) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect is for prometheus.Collector. It forgets Ingresses that no longer exist, so that they cannot add up.
+// Collect is for prometheus.Collector.
 func (s *Server) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(activeRequests, prometheus.GaugeValue, float64(s.active.Load()))
-	plan := s.Plan()
-	s.counters.mu.Lock()
-	defer s.counters.mu.Unlock()
+	s.counters.mu.RLock()
+	defer s.counters.mu.RUnlock()
 	for name, f := range s.ingresses {
-		if name != (model.IngressName{}) && plan.Ingress(name) == nil {
-			delete(s.ingresses, name)
-			continue
-		}
 		f.collect(out, name.Namespace, name.Name)
 	}
 }

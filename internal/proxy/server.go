@@ -165,6 +165,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, mark: mark, wake: make(chan struct{}, 1), planned: route.New(model.Empty()),
 		counters: counters{ingresses: map[model.IngressName]*figures{}}}
+	s.exists = func(name model.IngressName) bool { return s.Plan().Ingress(name) != nil }
 	s.life, s.end = context.WithCancel(context.Background())
 	s.outside = s.newOutside(true)
 	s.errorLog = slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug)

@@ -314,6 +314,19 @@ func (p *Plan) Changes(older *Plan, changed func(name PoolName, pool *Pool)) {
 	p.pools.Diff(older.pools, func(name PoolName, _, pool *Pool) { changed(name, pool) })
 }
 
+// DeletedIngresses returns the Ingresses that only an older plan has.
+func (p *Plan) DeletedIngresses(older *Plan) (deleted []model.IngressName) {
+	if p.version == older.version { // most changes are of endpoints
+		return nil
+	}
+	for _, c := range model.Diff(older.snapshot, p.snapshot).Ingresses {
+		if c.New == nil {
+			deleted = append(deleted, c.Name)
+		}
+	}
+	return deleted
+}
+
 // Hosts returns all hosts: names first, then wildcards, then the rules for every host.
 func (p *Plan) Hosts() []*Host {
 	all := slices.Collect(p.hosts.Values())
