@@ -116,7 +116,8 @@ const churnPatience = 10 * time.Minute
 
 func (c churn) batch(prefix string) {
 	ctx, core := c.b.Context(), c.api.CoreV1()
-	services, pods, ingresses := core.Services("default"), core.Pods("default"), c.api.NetworkingV1().Ingresses("default")
+	services, pods := core.Services("default"), core.Pods("default")
+	ingresses := c.api.NetworkingV1().Ingresses("default")
 	nServices, nIngresses, nPods := *churnSize, (*churnSize+2)/3, (*churnSize+47)/48
 	name := func(i int) string { return fmt.Sprintf("%s-%d", prefix, i) }
 	meta := func(i int) metav1.ObjectMeta {
