@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"minato/internal/cluster/apiserver/store"
+	"minato/internal/cluster/apiserver/watchhistory"
 )
 
 // backend connects upstream's storage of one resource to the store in this process. Upstream's own factory would open
@@ -62,8 +63,16 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 		destroy()
 		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
 	}
+	history, err := watchhistory.New(c)
+	if err != nil {
+		c.Stop()
+		destroy()
+		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
+	}
+	trimming, stopTrimming := context.WithCancel(context.Background())
+	go history.Run(trimming)
 	d := cacher.NewCacheDelegator(c, s)
-	return d, sync.OnceFunc(func() { d.Stop(); c.Stop(); destroy() }), nil
+	return d, sync.OnceFunc(func() { stopTrimming(); d.Stop(); c.Stop(); destroy() }), nil
 }
 
 // named is a client with an endpoint. Upstream asks the endpoint for its version, to find out whether the store can

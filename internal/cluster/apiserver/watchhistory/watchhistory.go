@@ -1,0 +1,110 @@
+// Package watchhistory frees old events in upstream's watch cache. The cache grows its ring of events in a burst, and
+// shrinks it only when later events have filled it. So a cluster that becomes quiet keeps the objects of its largest
+// burst for ever.
+//
+// Upstream has no method for this, and a new cache would end all watches. So the package changes private fields, under
+// upstream's lock. New checks their names and types.
+package watchhistory
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strconv"
+	"sync"
+	"time"
+
+	"k8s.io/apiserver/pkg/storage/cacher"
+)
+
+// History is the ring of events of one watch cache.
+type History struct {
+	cacher *cacher.Cacher
+
+	// These point into upstream's watchCache. Event i, from start to before end, is at ring[i%capacity].
+	lock                        *sync.RWMutex
+	ring                        reflect.Value
+	capacity, least, start, end *int
+	removed                     *bool
+	fresh                       *time.Duration // how long upstream promises to keep an event
+}
+
+// New finds the history of a cache. It fails if a new version of upstream has other fields.
+func New(c *cacher.Cacher) (*History, error) {
+	cache := reflect.ValueOf(c).Elem().FieldByName("watchCache")
+	if !pointsToStruct(cache) {
+		return nil, errors.New("upstream's Cacher has no field watchCache")
+	}
+	cache = cache.Elem()
+	ring := cache.FieldByName("cache")
+	if ring.Kind() != reflect.Slice || !pointsToStruct(reflect.Zero(ring.Type().Elem())) {
+		return nil, errors.New("upstream's watchCache has no ring of events")
+	}
+	h := &History{cacher: c, ring: reflect.NewAt(ring.Type(), ring.Addr().UnsafePointer()).Elem()}
+	event := reflect.New(ring.Type().Elem().Elem()).Elem()
+	return h, errors.Join(find(cache, "RWMutex", &h.lock), find(cache, "capacity", &h.capacity),
+		find(cache, "lowerBoundCapacity", &h.least), find(cache, "startIndex", &h.start),
+		find(cache, "endIndex", &h.end), find(cache, "removedEventSinceRelist", &h.removed),
+		find(cache, "eventFreshDuration", &h.fresh),
+		find(event, "RecordTime", new(*time.Time)), find(event, "ResourceVersion", new(*uint64)))
+}
+
+func pointsToStruct(v reflect.Value) bool {
+	return v.Kind() == reflect.Pointer && v.Type().Elem().Kind() == reflect.Struct
+}
+
+// find sets pointer to the address of a field.
+func find[T any](of reflect.Value, name string, pointer **T) error {
+	field := of.FieldByName(name)
+	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
+		return fmt.Errorf("upstream's %s has no field %s of type %s", of.Type(), name, reflect.TypeFor[T]())
+	}
+	*pointer = (*T)(field.Addr().UnsafePointer())
+	return nil
+}
+
+// Run trims the history every minute until ctx ends.
+func (h *History) Run(ctx context.Context) {
+	tick := time.NewTicker(time.Minute)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-tick.C:
+			h.Trim(now)
+		}
+	}
+}
+
+// Trim halves the ring by upstream's own rule: while its newest quarter holds all fresh events. Open watches go on. A
+// new watch that starts before the events that are left is told that its version has expired.
+func (h *History) Trim(now time.Time) {
+	h.lock.Lock()
+	defer h.lock.Unlock()
+	capacity := *h.capacity
+	for capacity > *h.least && !h.isFresh(*h.end-capacity/4, now) {
+		capacity = max(capacity/2, *h.least)
+	}
+	if capacity == *h.capacity {
+		return
+	}
+	if start := *h.end - capacity; start > *h.start {
+		*h.start, *h.removed = start, true
+		// The cache also has a snapshot of all objects for each event. Compact fails only for a malformed number.
+		_ = h.cacher.Compact(strconv.FormatUint(h.event(start).Elem().FieldByName("ResourceVersion").Uint(), 10))
+	}
+	ring := reflect.MakeSlice(h.ring.Type(), capacity, capacity)
+	for i := *h.start; i < *h.end; i++ {
+		ring.Index(i % capacity).Set(h.event(i))
+	}
+	h.ring.Set(ring)
+	*h.capacity = capacity
+}
+
+func (h *History) event(i int) reflect.Value { return h.ring.Index(i % *h.capacity) }
+
+func (h *History) isFresh(i int, now time.Time) bool {
+	return i >= *h.start && now.Sub(h.event(i).Elem().FieldByName("RecordTime").Interface().(time.Time)) <= *h.fresh
+}
