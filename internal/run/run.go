@@ -5,6 +5,7 @@
 //	network.go   the nodes' network, with DNS on each node
 //	api.go       the Kubernetes API
 //	runtime.go   containerd, with images and pod attachment
+//	logs.go      rotates the logs
 //	cluster.go   everything that watches the API: controllers, and the Service layer and kubelet of each node
 //
 // It has no rules of its own. Each component is described in its own package.
@@ -101,6 +102,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	u.sockets.Guard(u.limits.Listener)
 	u.Process = lifecycle.New(ctx, u.sockets, opt.Log)
 	u.OnClose(unlock)
+	u.Run("log rotation", u.rotateLogs)
 	failed, podsRan := false, containerd.InUse(u.containerdConfig())
 	u.OnClose(func() {
 		if failed && !podsRan {

@@ -10,10 +10,12 @@ import (
 	"path/filepath"
 	"slices"
 
+	"minato/internal/cluster/containerd"
 	"minato/internal/cluster/images/garbage"
 	"minato/internal/cluster/kubelet"
 	"minato/internal/run/instance"
 	"minato/internal/run/progress"
+	"minato/internal/sys/logfile"
 )
 
 // MakeRoom frees disk space until least bytes are available, if no process runs the instance. It removes all
@@ -40,6 +42,16 @@ func MakeRoom(ctx context.Context, inst instance.Instance, least uint64, out io.
 	defer unlock()
 	p := progress.To(out)
 	p.Say("the disk of %s is full (%d MiB free): removing what the pods have written", inst.StateDir, disk.Available>>20)
+	runtimeLog := containerd.Config{Dir: inst.ContainerdDir()}.LogFile()
+	if err := errors.Join(logfile.Trim(inst.LogFile()), logfile.Trim(runtimeLog)); err != nil {
+		p.Say("  shortening the logs failed: %v", err)
+	}
+	if disk, err = garbage.DiskOf(inst.StateDir); err != nil {
+		return err
+	} else if disk.Available >= least {
+		p.Say("  shortened the logs of minato and containerd, which was enough")
+		return nil
+	}
 	if err := Remove(ctx, inst, p); err != nil {
 		return err
 	}

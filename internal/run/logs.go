@@ -1,0 +1,34 @@
+package run
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/logfile"
+)
+
+// logPeriod is how often the sizes of the logs are checked. An access log can grow by megabytes in a second.
+const logPeriod = time.Second
+
+// rotateLogs limits minato's log and containerd's, which has the output of the shims too, until ctx ends.
+func (u *up) rotateLogs(ctx context.Context) error {
+	tick := time.NewTicker(logPeriod)
+	defer tick.Stop()
+	failing := false
+	for {
+		err := errors.Join(logfile.Rotate(u.inst.LogFile(), unix.Stdout, unix.Stderr),
+			logfile.Trim(u.containerdConfig().LogFile()))
+		if err != nil && !failing {
+			u.opt.Log.Warn("rotating the logs failed; trying again", "error", err)
+		}
+		failing = err != nil
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,100 @@
+//go:build linux
+
+// Package logfile limits the size of log files that processes append to. The older parts of a log are NAME.1 (the
+// newest) to NAME.3.
+package logfile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A log is rotated when it has reached Limit bytes, and older parts of it are kept.
+const (
+	Limit = 10 << 20
+	older = 3
+)
+
+// Rotate rotates a log that has reached Limit. Those of the descriptors that write to the log are switched to a new
+// file, which loses no line. If none does, the log is trimmed.
+func Rotate(path string, descriptors ...int) error {
+	fi, err := os.Stat(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < Limit {
+		return err
+	}
+	own := writingTo(path, descriptors)
+	if len(own) == 0 || err == nil && fi.Size() > 2*Limit {
+		return Trim(path)
+	}
+	if err == nil { // otherwise somebody has deleted the log
+		if err := errors.Join(shift(path), os.Rename(path, path+".1")); err != nil {
+			return err
+		}
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
+	if err != nil {
+		return err
+	}
+	for _, fd := range own {
+		err = errors.Join(err, os.NewSyscallError("dup3", unix.Dup3(int(f.Fd()), fd, 0)))
+	}
+	return errors.Join(err, f.Close())
+}
+
+// writingTo returns the descriptors that are open on the log, also if it was rotated or deleted since.
+func writingTo(path string, descriptors []int) (own []int) {
+	dir, err := filepath.EvalSymlinks(filepath.Dir(path))
+	if err != nil {
+		return nil
+	}
+	for _, fd := range descriptors {
+		target, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
+		if err == nil && strings.HasPrefix(target, filepath.Join(dir, filepath.Base(path))) {
+			own = append(own, fd)
+		}
+	}
+	return own
+}
+
+// Trim empties a log that has reached Limit, and keeps at most twice that much of its end as NAME.1. It works while
+// another process appends to the log, and on a full disk. A line that is written at that very moment can be lost.
+func Trim(path string) error {
+	fi, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < Limit {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	end, err := io.ReadAll(io.NewSectionReader(f, max(0, fi.Size()-2*Limit), 2*Limit))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.Truncate(0), shift(path)); err != nil {
+		return err
+	}
+	return os.WriteFile(path+".1", end, fi.Mode().Perm())
+}
+
+// shift frees the name NAME.1, and drops the oldest part.
+func shift(path string) error {
+	for i := older; i > 1; i-- {
+		err := os.Rename(fmt.Sprintf("%s.%d", path, i-1), fmt.Sprintf("%s.%d", path, i))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
