@@ -132,11 +132,17 @@ func Read(r io.Reader) (head Head, objects iter.Seq2[store.Object, error], err e
 		return head, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	d := json.NewDecoder(z)
-	if err := d.Decode(&head); err != nil || head.Format == 0 {
+	if err := d.Decode(&head); err != nil {
 		return head, nil, fmt.Errorf("%w: invalid first line: %w", ErrInvalid, err)
+	}
+	if head.Format <= 0 {
+		return head, nil, fmt.Errorf("%w: its first line has no version of the format", ErrInvalid)
 	}
 	if head.Format > format || head.Config.Version > instance.StateVersion {
 		return head, nil, fmt.Errorf("%w; use a newer minato", instance.ErrNewer)
+	}
+	if len(head.Config.Nodes) == 0 || len(head.Config.Families) == 0 {
+		return head, nil, fmt.Errorf("%w: its first line has no nodes or no IP families", ErrInvalid)
 	}
 	return head, func(yield func(store.Object, error) bool) {
 		for n := 0; ; n++ {
@@ -153,7 +159,9 @@ func Read(r io.Reader) (head Head, objects iter.Seq2[store.Object, error], err e
 				yield(store.Object{}, fmt.Errorf("%w: it has %d of %d objects", ErrInvalid, n, line.Objects))
 				return
 			case line.End:
-				if _, err := d.Token(); !errors.Is(err, io.EOF) { // the checksum comes last
+				if _, err := d.Token(); err == nil {
+					yield(store.Object{}, fmt.Errorf("%w: more data follows its end", ErrInvalid))
+				} else if !errors.Is(err, io.EOF) { // the checksum comes last
 					yield(store.Object{}, fmt.Errorf("%w: the end is damaged: %w", ErrInvalid, err))
 				}
 				return
