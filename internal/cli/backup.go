@@ -90,7 +90,7 @@ func restoreCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needRoot("restore FILE" + o.nameFlag()); err != nil {
+			if err := needRoot(); err != nil {
 				return err
 			}
 			f, err := os.Open(args[0])

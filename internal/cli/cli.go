@@ -180,11 +180,3 @@ func (o *options) get(ctx context.Context, path string, q url.Values, out io.Wri
 	}
 	return nil
 }
-
-// needRoot refuses a command early, before it has changed anything.
-func needRoot(command string) error {
-	if os.Geteuid() != 0 {
-		return fmt.Errorf("network namespaces and containers need root; run `sudo minato %s`", command)
-	}
-	return nil
-}

@@ -2,9 +2,13 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net"
+	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -29,14 +33,19 @@ func doctorCommand(o *options) *cobra.Command {
 			return err
 		}
 		cfg, _, err := inst.Load()
-		if err != nil {
+		unreadable := errors.Is(err, fs.ErrPermission)
+		if err != nil && !unreadable {
 			return err
 		}
 		if cfg, err = cfg.Complete(instance.DefaultNodes); err != nil {
 			return err
 		}
 		host, want := examine(inst, cfg)
+		want.AsRoot = withSudo(os.Args[1:])
 		found := doctor.Run(c.Context(), host, want)
+		if unreadable {
+			found = withoutSettings(found, inst, want.AsRoot)
+		}
 		if err := printFindings(c.OutOrStdout(), found, output); err != nil {
 			return err
 		}
@@ -46,6 +55,17 @@ func doctorCommand(o *options) *cobra.Command {
 		return nil
 	})
 	return c
+}
+
+// withoutSettings replaces the findings that depend on the settings of an instance that the user may not read.
+func withoutSettings(found []doctor.Finding, inst instance.Instance, asRoot string) []doctor.Finding {
+	for i, f := range found {
+		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {
+			found[i] = doctor.Finding{Check: f.Check, Level: doctor.Warn, Do: "run it as root: " + asRoot,
+				Found: "cannot be checked: only root can read the settings in " + inst.StateDir}
+		}
+	}
+	return found
 }
 
 func printFindings(w io.Writer, found []doctor.Finding, output string) error {
@@ -59,7 +79,7 @@ func printFindings(w io.Writer, found []doctor.Finding, output string) error {
 
 // examine returns the machine that doctor checks, and the requirements of the instance.
 func examine(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.Want) {
-	return doctor.Host{Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler))},
+	return doctor.Host{IPv6: cfg.HasIPv6(), Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler))},
 		doctor.Want{StateDir: inst.StateDir, APIPort: cfg.APIPort, Host: cfg.Host, Running: running(inst)}
 }
 
@@ -78,5 +98,5 @@ func running(inst instance.Instance) bool {
 	if err == nil {
 		c.Close()
 	}
-	return err == nil
+	return err == nil || errors.Is(err, fs.ErrPermission) // the socket is another user's
 }

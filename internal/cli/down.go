@@ -18,7 +18,7 @@ func downCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needRoot("down" + o.nameFlag()); err != nil {
+			if err := needRoot(); err != nil {
 				return err
 			}
 			return teardown.Down(c.Context(), inst, c.ErrOrStderr())
@@ -38,7 +38,7 @@ func deleteCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needRoot("delete" + o.nameFlag()); err != nil {
+			if err := needRoot(); err != nil {
 				return err
 			}
 			_, exists, err := inst.Load()

@@ -136,7 +136,7 @@ func (o *options) nodes(ctx context.Context) ([]controlsocket.Node, error) {
 // execOnNode replaces this process by a command in a node's network. Signals, the terminal and the exit code then
 // belong to the command directly.
 func (o *options) execOnNode(ctx context.Context, name string, argv []string) error {
-	if err := needRoot("node exec" + o.nameFlag()); err != nil {
+	if err := needRoot(); err != nil {
 		return err
 	}
 	all, err := o.nodes(ctx)

@@ -51,7 +51,7 @@ func upCommand(o *options) *cobra.Command {
 		if err != nil {
 			return file.locate(err)
 		}
-		if err := needRoot("up" + o.nameFlag()); err != nil {
+		if err := needRoot(); err != nil {
 			return err
 		}
 		cfg, err := f.config(c, inst)

@@ -9,6 +9,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,6 +40,7 @@ type Finding struct {
 // Want describes the instance that is to run.
 type Want struct {
 	StateDir string // need not exist yet
+	AsRoot   string // optional: the command that repeats the checks as root
 	APIPort  uint16
 	Running  bool // the instance is already running, so its own ports and files are no problem
 
@@ -88,7 +90,8 @@ func run(ctx context.Context, sys System, want Want, which func(check) bool) []F
 		}
 		f, err := c.look(ctx, sys, want)
 		if err != nil {
-			f = Finding{Level: Warn, Found: "cannot be checked: " + err.Error(), Do: "run it as root: sudo minato doctor"}
+			f = Finding{Level: Warn, Found: "cannot be checked: " + err.Error(),
+				Do: "run it as root: " + cmp.Or(want.AsRoot, "sudo minato doctor")}
 		}
 		f.Check = c.name
 		all = append(all, f)

@@ -46,7 +46,9 @@ func features(_ context.Context, s System, _ Want) (Finding, error) {
 		return Finding{}, needed[0].Err
 	case len(needed) > 0:
 		return fail(
-			"use a kernel with CONFIG_NF_TABLES, CONFIG_NFT_NAT, CONFIG_NFT_CT, CONFIG_NFT_NUMGEN and CONFIG_NFT_REJECT (modprobe nf_tables shows whether it has them)",
+			"load what is missing with modprobe (reboot first if the kernel was upgraded), or use a kernel with "+
+				"CONFIG_NF_TABLES, CONFIG_NFT_NAT, CONFIG_NFT_MASQ, CONFIG_NFT_CT, CONFIG_NFT_NUMGEN, CONFIG_NFT_REJECT, "+
+				"CONFIG_NFT_FIB_IPV4 and CONFIG_NF_CT_NETLINK",
 			"missing: %s", firstError(needed))
 	case len(missing) > 0:
 		return warn("only pods that use SCTP need it: modprobe sctp", "%s; missing: %s", strings.Join(works, ", "),

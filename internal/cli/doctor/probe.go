@@ -15,6 +15,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
 )
 
 // inThrowAway runs f in a temporary network namespace.
@@ -36,8 +37,15 @@ func inThrowAway(f func(netns.NS) []Feature) []Feature {
 }
 
 // Features programs the rules for Services in a temporary network namespace, and tries SCTP.
-func (Host) Features() []Feature {
+func (h Host) Features() []Feature {
 	return inThrowAway(func(ns netns.NS) []Feature {
+		families := []nfnl.Family{nfnl.IPv4}
+		if h.IPv6 {
+			families = append(families, nfnl.IPv6)
+		}
+		if missing := tryModules(ns, families); len(missing) > 0 {
+			return missing
+		}
 		rules, err := kernel.Open(kernel.Config{Netns: ns})
 		if err == nil {
 			empty := model.Empty().On(&model.Node{Name: "doctor"})

@@ -41,7 +41,10 @@ type Feature struct {
 }
 
 // Host is this machine, with the network that the instance will use.
-type Host struct{ Network nodes.Config }
+type Host struct {
+	Network nodes.Config
+	IPv6    bool // the instance has IPv6 addresses
+}
 
 // ReadFile is os.ReadFile.
 func (Host) ReadFile(path string) ([]byte, error) { return os.ReadFile(path) }
