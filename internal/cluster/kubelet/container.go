@@ -17,7 +17,6 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 	kubelettypes "k8s.io/kubelet/pkg/types"
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
-	"k8s.io/kubernetes/pkg/kubelet/network/dns"
 	volumevalidation "k8s.io/kubernetes/pkg/volume/validation"
 
 	"minato/internal/cluster/kubelet/volumes"
@@ -28,7 +27,7 @@ type podConfigs struct {
 	client     kubernetes.Interface // for RuntimeClasses
 	runtime    *nodeRuntime
 	images     *imagePuller
-	dns        *dns.Configurer
+	dns        podResolvers
 	volumes    volumes.Volumes
 	sources    *podSources
 	domain     string // Config.ClusterDomain

@@ -185,8 +185,8 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 	configs := &podConfigs{
 		client: cfg.Client, runtime: runtime, images: images, volumes: volumes, domain: cfg.ClusterDomain,
 		seccompDir: cfg.SeccompDir, nodeIsHost: cfg.Netns.IsHost(), memory: memory.Value(),
-		dns: dns.NewConfigurer(recorder, recorder.node, netIPs(cfg.Addresses), netIPs(cfg.ClusterDNS), cfg.ClusterDomain,
-			cfg.HostResolvConf),
+		dns: podResolvers{dns.NewConfigurer(recorder, recorder.node, netIPs(cfg.Addresses), netIPs(cfg.ClusterDNS),
+			cfg.ClusterDomain, cfg.HostResolvConf), resolvedConf, cfg.ClusterDNS, cfg.Addresses, cfg.Netns.IsHost()},
 		sources: &podSources{cfg.Client, cfg.Services, cfg.ServicesSynced, capacity, cfg.Addresses},
 	}
 	return &podServices{
