@@ -104,7 +104,8 @@ func (h *tutorialHost) remove(l tutorial.Lesson) error {
 func (h *tutorialHost) shell(ctx context.Context, line string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
 	cmd.Dir = h.dir
-	cmd.Env = append(os.Environ(), "PATH="+h.programs()+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "PATH="+h.programs()+":"+os.Getenv("PATH"),
+		"no_proxy=*", "NO_PROXY=*") // lessons connect only to the cluster
 	return cmd
 }
 

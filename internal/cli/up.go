@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -54,7 +56,7 @@ func upCommand(o *options) *cobra.Command {
 		if err := needRoot(); err != nil {
 			return err
 		}
-		cfg, err := f.config(c, inst)
+		cfg, err := f.awaitConfig(c, inst)
 		if err != nil {
 			return file.locate(err)
 		}
@@ -72,6 +74,9 @@ func upCommand(o *options) *cobra.Command {
 		}
 		if f.detach {
 			return detach(c.Context(), inst, args, c.ErrOrStderr())
+		}
+		if err := machine.BypassProxy(cfg); err != nil {
+			return err
 		}
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), &slog.HandlerOptions{Level: f.logLevel}))
 		opt := run.Options{Log: log, Owner: owner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
@@ -164,6 +169,22 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 	return c
 }
 
+// networkPatience is how long `up --detach` waits for the machine's network. In the foreground there is no limit,
+// because nobody would start the instance again.
+const networkPatience = 30 * time.Second
+
+// awaitConfig is config for a machine whose network may come later.
+func (f *upFlags) awaitConfig(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
+	ctx := c.Context()
+	if _, detached := os.LookupEnv(progressFD); detached || f.detach {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, networkPatience)
+		defer cancel()
+	}
+	return machine.Await(ctx, inst, owner().UID, c.ErrOrStderr(),
+		func() (instance.Config, error) { return f.config(c, inst) })
+}
+
 // config returns the configuration that the flags request. For an existing instance, flags that are not given keep
 // their values, and some settings can no longer change.
 func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
@@ -185,11 +206,18 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 			return want, &exitError{exitUsage,
 				errors.New("--host uses this machine as the only node; remove --nodes and --node-cidr")}
 		}
+		for i, n := range f.cfg.Nodes {
+			want.Nodes[i].Chosen = n.Addrs
+		}
 		if want, routers, err = machine.OnHost(want); err != nil {
+			if n := f.cfg.Nodes; len(n) == 1 && len(n[0].Addrs) > 0 &&
+				(!exists || !slices.Contains(old.Nodes[0].Addrs, n[0].Addrs[0])) {
+				return want, &exitError{exitUsage, errors.New(err.Error())} // a new address is not worth a wait
+			}
 			return want, err
 		}
 	}
-	if err := f.complete(&want, routers); err != nil {
+	if err := f.complete(&want, old, routers); err != nil {
 		return want, &exitError{exitUsage, err}
 	}
 	if flag := old.Changed(want); exists && flag != "" {
@@ -238,7 +266,7 @@ func set[T any](given bool, field *T, value T) {
 
 // complete fills in missing settings, and checks addresses that the user has chosen. routers are other machines on the
 // network of the nodes.
-func (f *upFlags) complete(want *instance.Config, routers []netip.Addr) (err error) {
+func (f *upFlags) complete(want *instance.Config, old instance.Config, routers []netip.Addr) (err error) {
 	for _, n := range f.cfg.Nodes {
 		for _, a := range n.Addrs {
 			if want.Host && !slices.Contains(want.Nodes[0].Addrs, a) {
@@ -249,6 +277,9 @@ func (f *upFlags) complete(want *instance.Config, routers []netip.Addr) (err err
 	}
 	if *want, err = want.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancer) == 0 {
 		return err
+	}
+	if want.Host && slices.Equal(want.LoadBalancer, old.LoadBalancer) {
+		return nil // the machine may have moved since; status and Events say so
 	}
 	return want.CheckLoadBalancer(routers)
 }

@@ -47,7 +47,8 @@ func (u *up) startCluster() error {
 	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.Everything) })
 	events, stop := statuswriter.RecordTo(client)
 	u.OnClose(stop)
-	writers := statuswriter.API{Client: client, Source: u.builder, Board: u.board, Log: u.opt.Log, Events: events}
+	writers := statuswriter.API{Client: client, Source: u.builder, Board: u.board, Log: u.opt.Log, Events: events,
+		FormerNetworks: u.cfg.Nodes[0].Former}
 	if err := u.startServices(writers); err != nil {
 		return err
 	}
@@ -119,7 +120,7 @@ func (u *up) startServices(api statuswriter.API) error {
 		addresses.Claimed = u.neighbours.Look
 		u.Run("other machines on the LAN", u.neighbours.Run)
 		u.Run("address of this machine", func(ctx context.Context) error {
-			return machine.Follow(ctx, u.cfg, u.network.Repair, u.opt.Log)
+			return machine.Follow(ctx, u.cfg, u.board, u.opt.Log)
 		})
 	}
 	u.Run("load balancer addresses", statuswriter.New(addresses).Run)
@@ -129,7 +130,11 @@ func (u *up) startServices(api statuswriter.API) error {
 	if api.Client, err = kube.Client(u.api.Load().Privileged()); err != nil { // an agent may not create objects
 		return err
 	}
-	ingresses := statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: api, Changed: proxies,
+	hostPorts, err := statuswriter.WatchHostPorts(u.api.Load().Informers().Core().V1().Pods().Informer(), proxies.Notify)
+	if err != nil {
+		return err
+	}
+	ingresses := statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: api, Changed: proxies, HostPorts: hostPorts,
 		Listening: func(name string) (ports route.Ports, known bool) {
 			n, err := u.fleet.Named(name)
 			if err != nil {

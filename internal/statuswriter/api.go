@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,13 +29,15 @@ type Source interface {
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
 
-// API is what all writers work with. Everything must be set.
+// API is what all writers work with. All but FormerNetworks must be set.
 type API struct {
 	Client kubernetes.Interface
 	Source Source
 	Board  *status.Board
 	Log    *slog.Logger
 	Events record.EventRecorder // see RecordTo
+	// FormerNetworks are those that the nodes have left; see ipam.Outside.
+	FormerNetworks []netip.Prefix
 }
 
 // RecordTo makes an EventRecorder that sends Events to the API, until stop is called.

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
 	routes "minato/internal/route"
 	"minato/internal/source"
@@ -32,7 +33,8 @@ type IngressConfig struct {
 	// nil: the proxies run as pods, and the manifests of minato-agent have the IngressClass and the Service in front,
 	// whose selector makes Kubernetes keep the endpoints. Then the writer only writes the status of Ingresses.
 	Listening func(node string) (ports routes.Ports, known bool)
-	Changed   <-chan struct{} // receives when a result of Listening has changed
+	HostPorts *HostPorts      // nil: no pod has a port of a proxy
+	Changed   <-chan struct{} // receives when a result of Listening or HostPorts has changed
 	Settle    time.Duration   // how long a problem must last before it is reported; 2 s if left out
 }
 
@@ -43,6 +45,7 @@ type IngressWriter struct {
 	cfg      IngressConfig
 	plan     *routes.Plan
 	problems problems[ingressProblem]
+	taken    problems[takenPort]
 	wanted   time.Time                          // since when there is an Ingress to serve; zero: there is none
 	classed  bool                               // the IngressClass exists, or is not needed
 	given    map[model.IngressName][]netip.Addr // addresses in the status of Ingresses that are or were served here
@@ -65,13 +68,14 @@ type ingressProblem struct {
 type proxy struct {
 	*model.Node
 	ports routes.Ports
+	taken bool // a pod has one of the ports as its hostPort
 }
 
 // NewIngressWriter makes an IngressWriter. It does nothing before Run.
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	cfg.Settle = cmp.Or(cfg.Settle, settleTime)
 	return &IngressWriter{cfg: cfg, plan: routes.New(model.Empty()), problems: problems[ingressProblem]{},
-		given: map[model.IngressName][]netip.Addr{}}
+		taken: problems[takenPort]{}, given: map[model.IngressName][]netip.Addr{}}
 }
 
 // Run writes until ctx ends, and then returns nil.
@@ -102,7 +106,7 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 // that an earlier round has returned. due says that this time has come.
 func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) (after time.Duration, err error) {
 	w.plan = w.plan.Next(s)
-	nodes := w.listening(s)
+	nodes := w.leaveOutTaken(w.listening(s))
 	if w.cfg.Listening != nil {
 		if err := w.ensureClass(ctx); err != nil {
 			return 0, err
@@ -122,6 +126,11 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 		nowhere = fmt.Sprintf(
 			"it has no address: another program has port 80 or 443 of the node, and Service %s has no address of its own; "+
 				"give load balancers a range (minato up --lb-range), or stop that program and start minato again", Front)
+	}
+	if f := s.Service(Front); f != nil {
+		if text, stranded := w.cfg.outside(s.LoadBalancing, f.LoadBalancerAddrs); stranded {
+			nowhere = "its address " + text
+		}
 	}
 	state := ingressState{w.plan.Version(), fmt.Sprint(addrs), nowhere}
 	if state == w.written && wait == 0 && !due {
@@ -193,7 +202,7 @@ func (w *IngressWriter) listening(s *model.Snapshot) (nodes []proxy) {
 			ports = frontPortsOf(s.Service(Front), n.Name)
 		}
 		if len(n.Addrs) > 0 && ports != (routes.Ports{}) {
-			nodes = append(nodes, proxy{n, ports})
+			nodes = append(nodes, proxy{Node: n, ports: ports})
 		}
 	}
 	if slices.ContainsFunc(nodes, func(p proxy) bool { return p.Ready }) {
@@ -212,14 +221,20 @@ func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []net
 	if w.wanted.IsZero() {
 		w.wanted = time.Now()
 	}
-	if f := s.Service(Front); f != nil && len(f.LoadBalancerAddrs) > 0 && len(nodes) > 0 {
-		return f.LoadBalancerAddrs, 0
+	if f := s.Service(Front); f != nil && len(nodes) > 0 {
+		addrs = slices.DeleteFunc(slices.Clone(f.LoadBalancerAddrs), func(a netip.Addr) bool {
+			_, stranded := ipam.Outside(s.LoadBalancing, w.cfg.FormerNetworks, a)
+			return stranded
+		})
+		if len(addrs) > 0 {
+			return addrs, 0
+		}
 	}
 	if left := w.cfg.Settle - time.Since(w.wanted); left > 0 {
 		return nil, left
 	}
 	for _, n := range nodes {
-		if n.ports == routes.UsualPorts || w.cfg.Listening == nil {
+		if n.ports == routes.UsualPorts && !n.taken || w.cfg.Listening == nil {
 			addrs = append(addrs, n.Addrs...)
 		}
 	}

@@ -109,6 +109,7 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 	plan := ipam.Allocate(s, w.given())
 	if plan == nil {
 		w.settled = s.LoadBalancing != nil // another load balancer serves, so nothing is left to do
+		w.observeOutside(nil, nil)
 		w.standAside(ctx, s)
 		return 0
 	}
@@ -146,6 +147,7 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 	if len(w.written) > 0 {
 		again = earlier(again, w.cfg.SeenWithin) // a write that is not in a snapshot by then was undone
 	}
+	w.observeOutside(s.LoadBalancing, plan.Decisions)
 	w.tellConfig(s.LoadBalancing, plan.Warnings)
 	again = earlier(again, w.writePools(ctx, s.LoadBalancing, plan))
 	err := w.failure(s, plan)
@@ -186,7 +188,7 @@ func (w *Writer) decide(ctx context.Context, s *model.Snapshot, d *ipam.Decision
 			return err
 		}
 	}
-	return w.tell(ctx, d.Service, d.Problem, "AllocationFailed", "Failed to allocate IP for %q: %s", d.Service, d.Problem)
+	return w.tellProblem(ctx, s.LoadBalancing, d)
 }
 
 func (w *Writer) failed(n model.ServiceName, err error) time.Duration {

@@ -23,57 +23,27 @@ type MachineNetwork struct {
 	Link    string
 	Addr    netip.Prefix // of the machine, with the length of the network
 	Routers []netip.Addr // known routers in this network
+	// Guest says that the machine itself makes the network, for containers, virtual machines or a VPN.
+	Guest bool
+	spare bool // deprecated or link-local, so the node may keep the address but does not move to it
 }
 
 // ErrNoNetwork says that the machine has no address on an Ethernet or wireless link, or several and none to prefer.
 var ErrNoNetwork = errors.New("no network for the node")
 
-// FindMachineNetwork chooses the address of a Host node. It prefers keep if the machine still has that address.
-// Otherwise it takes an address of the link with the default route or, without a default route, of the only link with
-// an address.
-func FindMachineNetwork(ns netns.NS, ipv6 bool, keep netip.Addr) (MachineNetwork, error) {
+// FindMachineNetwork chooses the address of a Host node. At the first start, this is an address of the link with the
+// default route or, without a default route, of the only link with an address.
+func FindMachineNetwork(ns netns.NS, ipv6 bool, p Preference) (MachineNetwork, error) {
 	s, err := openSpace(ns)
 	if err != nil {
 		return MachineNetwork{}, err
 	}
 	defer s.Close()
-	ways, err := s.defaultRoutes(ipv6)
+	m, err := s.viewMachine(ipv6)
 	if err != nil {
 		return MachineNetwork{}, err
 	}
-	all, err := s.machineNetworks(ipv6, ways)
-	if err != nil {
-		return MachineNetwork{}, err
-	}
-	if i := slices.IndexFunc(all, func(n MachineNetwork) bool { return n.Addr.Addr() == keep }); i >= 0 {
-		return all[i], nil
-	}
-	for _, way := range ways {
-		for _, n := range all {
-			if n.Link == way.link && (!way.source.IsValid() || way.source == n.Addr.Addr()) {
-				return n, nil
-			}
-		}
-	}
-	links := map[string]bool{}
-	var choices []string
-	for _, n := range all {
-		links[n.Link] = true
-		choices = append(choices, n.Addr.Addr().String()+" on "+n.Link)
-	}
-	family := map[bool]string{false: "IPv4", true: "IPv6"}[ipv6]
-	switch {
-	case len(all) == 0:
-		return MachineNetwork{},
-			fmt.Errorf("%w: this machine has no %s address on an Ethernet or wireless link; connect it to your network first",
-				ErrNoNetwork, family)
-	case len(links) > 1:
-		return MachineNetwork{},
-			fmt.Errorf(
-				"%w: this machine has no default route, and several %s addresses (%s); choose one with --node NAME=ADDRESS",
-				ErrNoNetwork, family, strings.Join(choices, ", "))
-	}
-	return all[0], nil
+	return m.choose(p, map[bool]string{false: "IPv4", true: "IPv6"}[ipv6])
 }
 
 // defaultRoute is one next hop of a default route.
@@ -117,72 +87,81 @@ func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
 	return all, nil
 }
 
-// machineNetworks returns the addresses of the machine on Ethernet and wireless links, where load balancer addresses
-// can be announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
-func (s *space) machineNetworks(ipv6 bool, ways []defaultRoute) (all []MachineNetwork, err error) {
+// viewMachine reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can be
+// announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
+func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
+	if m.ways, err = s.defaultRoutes(ipv6); err != nil {
+		return m, err
+	}
 	links, err := s.links()
 	if err != nil {
-		return nil, err
+		return m, err
 	}
 	for _, l := range links {
 		a := l.Attrs()
-		if a.Flags&net.FlagUp == 0 || a.Flags&net.FlagLoopback != 0 || len(a.HardwareAddr) != 6 ||
-			strings.HasPrefix(a.Alias, owner("")) {
+		if a.Flags&net.FlagLoopback != 0 || len(a.HardwareAddr) != 6 || strings.HasPrefix(a.Alias, owner("")) {
+			continue
+		}
+		guest := isGuest(l, links, m.ways)
+		if !guest && a.MasterIndex == 0 {
+			m.cards = append(m.cards, a.Name)
+		}
+		if a.Flags&net.FlagUp == 0 {
 			continue
 		}
 		addrs, err := list(func() ([]netlink.Addr, error) { return s.AddrList(l, netlinkFamily(ipv6)) })
 		if err != nil {
-			return nil, fmt.Errorf("list addresses of %s in %s: %w", a.Name, s.ns, err)
+			return m, fmt.Errorf("list addresses of %s in %s: %w", a.Name, s.ns, err)
 		}
 		for _, have := range addrs {
-			const passing = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
+			const passing = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 			if have.Scope != unix.RT_SCOPE_UNIVERSE || ipv6 && have.Flags&passing != 0 {
 				continue
 			}
-			n := MachineNetwork{Link: a.Name, Addr: prefixOf(have.IPNet)}
-			for _, way := range ways {
+			n := MachineNetwork{Link: a.Name, Addr: prefixOf(have.IPNet), Guest: guest,
+				spare: have.IP.IsLinkLocalUnicast() || ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0}
+			for _, way := range m.ways {
 				if way.link == a.Name && way.gateway.IsValid() && n.Addr.Masked().Contains(way.gateway) {
 					n.Routers = append(n.Routers, way.gateway)
 				}
 			}
-			all = append(all, n)
+			m.networks = append(m.networks, n)
 		}
 	}
-	return all, nil
+	return m, nil
 }
 
-// WatchMachine calls changed a moment after addresses of the machine were added or removed, until ctx ends. It ignores
-// link-local addresses, because every pod link has one.
-func WatchMachine(ctx context.Context, changed func()) error {
-	const quiet = time.Second
-	updates, failed := make(chan netlink.AddrUpdate, 64), make(chan error, 1)
-	err := netlink.AddrSubscribeWithOptions(updates, ctx.Done(),
-		netlink.AddrSubscribeOptions{ErrorCallback: func(err error) {
-			select {
-			case failed <- err:
-			default:
-			}
-		}})
-	if err != nil {
-		return fmt.Errorf("watch the addresses of this machine: %w", err)
+// isGuest reports whether a link leads to a network that the machine itself makes: a tap device, or a bridge without a
+// network card and without a default route.
+func isGuest(l netlink.Link, all []netlink.Link, ways []defaultRoute) bool {
+	a := l.Attrs()
+	switch kind := kindOf(l); {
+	case kind == "tun" || strings.HasPrefix(a.Name, "vboxnet") || strings.HasPrefix(a.Name, "vmnet"):
+		return true
+	case kind != "bridge" && kind != "dummy":
+		return false
 	}
-	settled := time.NewTimer(quiet)
-	settled.Stop()
+	return !slices.ContainsFunc(ways, func(w defaultRoute) bool { return w.link == a.Name }) &&
+		!slices.ContainsFunc(all, func(port netlink.Link) bool {
+			return port.Attrs().MasterIndex == a.Index && !slices.Contains([]string{"veth", "tun", "dummy"}, kindOf(port))
+		})
+}
+
+// WatchMachine calls changed at first, and a moment after links, addresses or default routes of the machine have
+// changed, until ctx ends.
+func WatchMachine(ctx context.Context, changed func()) error {
+	events, err := watchChanges(netns.NS{}, func(netip.Prefix) bool { return false })
+	if err != nil {
+		return err
+	}
+	defer events.close()
 	for {
+		changed()
 		select {
 		case <-ctx.Done():
 			return nil
-		case u, open := <-updates:
-			switch {
-			case !open && ctx.Err() != nil:
-				return nil
-			case !open:
-				return fmt.Errorf("watch the addresses of this machine: %w", <-failed)
-			case !u.LinkAddress.IP.IsLinkLocalUnicast():
-				settled.Reset(quiet)
-			}
-		case <-settled.C:
-			changed()
+		case <-events.arrived:
+			sleep(ctx, time.Second)
 		}
 	}
 }

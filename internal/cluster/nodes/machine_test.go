@@ -73,13 +73,59 @@ func TestTheAddressOfTheMachine(t *testing.T) {
 			if tt.keep != "" {
 				keep = netip.MustParseAddr(tt.keep)
 			}
-			n, err := FindMachineNetwork(w.Host, tt.ipv6, keep)
-			got := fmt.Sprint(n)
+			n, err := FindMachineNetwork(w.Host, tt.ipv6, Preference{Addr: keep})
+			got := fmt.Sprintf("{%s %s %v}", n.Link, n.Addr, n.Routers)
 			if err != nil {
 				got = err.Error()
 			}
 			if (err != nil) != errors.Is(err, ErrNoNetwork) || !strings.Contains(got, tt.want) {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestTheNodeStaysWithTheLAN(t *testing.T) {
+	const (
+		docker = "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0; "
+		tap    = "ip tuntap add tap0 mode tap; ip link set tap0 up; ip address add 10.8.0.2/24 dev tap0; "
+		card   = "ip address add 192.0.2.1/24 dev lan1; "
+		lost   = "ip address flush dev wan0; "
+		waits  = "wan0 has no IPv4 address"
+	)
+	addr := netip.MustParseAddr
+	home := Preference{Addr: addr("198.51.100.1"), Link: "wan0"}
+	for _, tt := range []struct {
+		name, setup string
+		was         Preference
+		want        string // the address, or a part of the error
+	}{
+		{"beside Docker", docker + lost, home, waits},
+		{"link down", docker + "ip link set wan0 down", home, waits},
+		{"beside a VPN", tap + lost + "ip route add default dev tap0", home, waits},
+		{"beside a second card", card + lost + "ip route add default via 192.0.2.9", home, waits},
+		{"a fallback address", lost + "ip address add 169.254.7.7/16 dev wan0", home, waits},
+		{"a first start before DHCP", docker + lost, Preference{}, "connect it to your network first"},
+		{"an older state before DHCP", card + lost, Preference{Addr: home.Addr}, "the link to the LAN has no"},
+		{"another subnet", docker + lost + "ip address add 203.0.113.5/24 dev wan0", home, "203.0.113.5/24"},
+		{"the same LAN by another card", lost + "ip address add 198.51.100.8/24 dev lan1", home, "198.51.100.8/24"},
+		{"the card was replaced", "", Preference{Addr: addr("192.0.2.1"), Link: "usb0"}, "198.51.100.1/24"},
+		{"back from Docker's bridge", docker, Preference{Addr: addr("172.17.0.1")}, "198.51.100.1/24"},
+		{"back to the network of --lb-range", card,
+			Preference{Addr: addr("192.0.2.1"), Served: []netip.Addr{addr("198.51.100.200")}}, "198.51.100.1/24"},
+		{"back to a former address", card, Preference{Addr: addr("192.0.2.1"), Link: "lan1",
+			Former: []netip.Prefix{netip.MustParsePrefix("198.51.100.1/24")}}, "198.51.100.1/24"},
+		{"a chosen bridge", docker, Preference{Addr: addr("172.17.0.1"), Chosen: true}, "172.17.0.1/16"},
+		{"a chosen address is gone", "", Preference{Addr: addr("192.0.2.1"), Chosen: true}, "does not have the address"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			w := netnstest.New(t)
+			netnstest.Link(t, w.Host, "lan1", "", netnstest.Namespace(t, "other"), "lan0", "")
+			netnstest.Run(t, w.Host, "sh", "-ec", tt.setup)
+			n, err := FindMachineNetwork(w.Host, false, tt.was)
+			if err == nil && n.Addr.String() != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("got %s, %v; want %s", n.Addr, err, tt.want)
 			}
 		})
 	}

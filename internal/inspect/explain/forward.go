@@ -148,6 +148,14 @@ func (t *trace) announcer(s *model.Service, f model.Frontend) (n *model.Node, kn
 	if a == nil || slices.Contains([]announce.Reason{announce.NoPool, announce.OtherWay, announce.Elsewhere}, a.Why) {
 		return nil, false
 	}
+	if text, stranded := ipam.Outside(t.Snapshot.LoadBalancing, t.FormerNetworks, a.Addr); stranded {
+		cause, cure, _ := strings.Cut(text, "; ")
+		t.r.end(Dropped, "%s", cause)
+		t.r.advise("%s", cure)
+		return nil, true
+	} else if text != "" {
+		t.r.notef("%s", text)
+	}
 	if a.Node != "" {
 		only := ""
 		if a.Interfaces != nil {

@@ -18,6 +18,8 @@ type World struct {
 	ServiceCIDRs []netip.Prefix
 	PodCIDRs     []netip.Prefix // of all nodes, including deleted ones
 	LAN          []netip.Addr   // addresses of the machine that "lan" stands for, one of each family; empty: any machine
+	// FormerNetworks are those that the nodes have left; see ipam.Outside.
+	FormerNetworks []netip.Prefix
 	// Unrouted holds the ranges for which the machine on the LAN has an unreachable route.
 	Unrouted []netip.Prefix
 	DNS      model.ServiceName // Service of the cluster's DNS

@@ -34,6 +34,7 @@ func (c control) explanation(ctx context.Context, q explain.Query) (explain.Resu
 	node := c.Fleet.Reachable()
 	w := node.Services.World()
 	w.Pods, w.PodCIDRs = pods, settings.PodCIDRs()
+	w.FormerNetworks = settings.Nodes[0].Former
 	if node.View.Frozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()
 	}

@@ -212,6 +212,10 @@ func (i Instance) Lock() (unlock func(), err error) {
 type Node struct {
 	Name  string       `json:"name"`
 	Addrs []netip.Addr `json:"addrs"` // after Complete: one of each family, in the order of Config.Families
+	// The other fields are for a Host node. The state of an older program lacks them.
+	Links  []string       `json:"links,omitempty"`  // that have Addrs; empty for one that the node should leave
+	Chosen []netip.Addr   `json:"chosen,omitempty"` // those of Addrs that the user has given with --node
+	Former []netip.Prefix `json:"former,omitempty"` // addresses that the node has left, the newest first
 }
 
 // Config is the configuration of an instance. Complete fills in the settings that the user has left out.

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"minato/internal/apply/status"
 	"minato/internal/cluster/nodes"
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/loadbalancer/announce/neighbours"
@@ -25,8 +26,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// OnHost sets the name, addresses and network of the node to those of this machine. It keeps a configured address while
-// the machine has it. It also returns the routers of the network.
+// OnHost sets the name, addresses and network of the node to those of this machine. The node stays on its link; see
+// nodes.Preference. It also returns the routers of the network.
 func OnHost(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 	if len(cfg.Nodes) > 1 {
 		return cfg, nil, errors.New("--host allows only one node, this machine")
@@ -43,25 +44,50 @@ func OnHost(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 		node.Name = strings.ToLower(name)
 	}
 	families := append([]instance.Family{}, cfg.Families...)
-	var addrs, routers []netip.Addr
+	next := instance.Node{Name: node.Name, Chosen: node.Chosen, Former: slices.Clone(node.Former)}
+	var routers []netip.Addr
 	for i, f := range families {
-		var keep netip.Addr
-		for _, a := range node.Addrs {
-			if a.Is6() == f.IPv6 {
-				keep = a
-			}
-		}
-		found, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, keep)
+		p := preference(cfg, node, i)
+		found, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, p)
 		if err != nil {
 			return cfg, nil, err
 		}
+		addr := found.Addr.Addr()
+		if back := slices.IndexFunc(next.Former, func(p netip.Prefix) bool { return p.Addr() == addr }); back >= 0 {
+			next.Former = slices.Delete(next.Former, back, back+1)
+		} else if addr != p.Addr && p.Link != "" {
+			next.Former = slices.Insert(next.Former, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
+		}
+		if found.Guest && found.Link != p.Link {
+			found.Link = ""
+		}
 		families[i].NodeCIDR = found.Addr.Masked()
-		addrs = append(addrs, found.Addr.Addr())
+		next.Addrs, next.Links = append(next.Addrs, addr), append(next.Links, found.Link)
 		routers = append(routers, found.Routers...)
 	}
-	node.Addrs = addrs
-	cfg.Nodes, cfg.Families = []instance.Node{node}, families
+	next.Former = next.Former[:min(len(next.Former), maxFormer)]
+	cfg.Nodes, cfg.Families = []instance.Node{next}, families
 	return cfg, routers, nil
+}
+
+// maxFormer limits the addresses that a node remembers.
+const maxFormer = 8
+
+// preference returns where the node was so far in the IP family of an index.
+func preference(cfg instance.Config, node instance.Node, family int) nodes.Preference {
+	p := nodes.Preference{Former: node.Former}
+	for _, a := range node.Addrs {
+		if a.Is6() == cfg.Families[family].IPv6 {
+			p.Addr, p.Chosen = a, slices.Contains(node.Chosen, a)
+		}
+	}
+	if family < len(node.Links) {
+		p.Link = node.Links[family]
+	}
+	for _, r := range cfg.LoadBalancer {
+		p.Served = append(p.Served, r.First)
+	}
+	return p
 }
 
 // ErrMoved means that the machine has another address, so its node has to start again. Pods continue to run.
@@ -71,53 +97,45 @@ var ErrMoved = errors.New("this machine has another address")
 // the machine replaces it.
 const moveTimeout = 10 * time.Second
 
-// Follow watches the machine's addresses until ctx ends. The kernel deletes routes together with an address, so Follow
-// calls repair when the address is back. If the machine gets another address, for example by DHCP, it returns ErrMoved.
-func Follow(ctx context.Context, cfg instance.Config, repair func(context.Context) error, log *slog.Logger) error {
-	changed := wake.New()
+// Follow watches the machine's addresses until ctx ends, and tells the board while the node has none. If the node has
+// to take another address, for example from DHCP, it returns ErrMoved.
+func Follow(ctx context.Context, cfg instance.Config, board *status.Board, log *slog.Logger) error {
+	changed, failed := wake.New(), make(chan error, 1)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watching.Go(func() {
-		for ctx.Err() == nil {
-			if err := nodes.WatchMachine(ctx, changed.Notify); ctx.Err() == nil {
-				log.Warn("watching the addresses of this machine failed; trying again", "error", err)
-			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Second):
-				changed.Notify()
-			}
-		}
-	})
-	own := cfg.Nodes[0].Addrs
+	watching.Go(func() { failed <- nodes.WatchMachine(ctx, changed.Notify) })
+	own := cfg.Nodes[0]
 	var gone time.Time // since when the node's address is missing
 	later := time.NewTimer(moveTimeout)
 	later.Stop()
 	defer later.Stop()
 	for {
 		select {
-		case <-ctx.Done():
-			return nil
+		case err := <-failed:
+			return err
 		case <-changed:
 		case <-later.C:
 		}
 		now, _, err := OnHost(cfg)
-		switch moved := err == nil && !slices.Equal(now.Nodes[0].Addrs, own); {
-		case err == nil && !moved:
+		if err == nil && slices.Equal(now.Nodes[0].Addrs, own.Addrs) && slices.Equal(now.Nodes[0].Links, own.Links) {
 			gone = time.Time{}
-			if err := repair(ctx); err != nil {
-				log.Warn("repairing the node's network failed; trying again", "error", err)
-				later.Reset(moveTimeout)
-			}
-		case gone.IsZero():
-			log.Warn("this machine has lost its address", "address", own, "error", err)
+			board.Observe("machine")
+			continue
+		}
+		if err == nil {
+			err = fmt.Errorf("%w: %v instead of %v", ErrMoved, now.Nodes[0].Addrs, own.Addrs)
+		}
+		if gone.IsZero() {
+			log.Warn("this machine has lost its address", "address", own.Addrs, "error", err)
 			gone = time.Now()
 			later.Reset(moveTimeout)
-		case moved && time.Since(gone) >= moveTimeout:
-			return fmt.Errorf("%w: %v instead of %v", ErrMoved, now.Nodes[0].Addrs, own)
+		} else if errors.Is(err, ErrMoved) && time.Since(gone) >= moveTimeout {
+			return err
 		}
+		board.Observe("machine", status.Finding{Part: "network", Broken: true,
+			Text: fmt.Sprintf("the node waits for its address %v: %v", own.Addrs, err)})
 	}
 }
 

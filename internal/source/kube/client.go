@@ -67,6 +67,9 @@ func (s *Servers) Client(kubeconfig string) (kubernetes.Interface, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read how to reach the API: %w", err)
 	}
+	if kubeconfig == "" { // the known servers take the place of the dialed address, so that must not be a proxy's
+		cfg.Proxy = http.ProxyURL(nil)
+	}
 	cfg.QPS = -1 // no limit, because a watcher sends few requests
 	cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if kubeconfig == "" {

@@ -1,0 +1,46 @@
+package machine
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+
+	"minato/internal/run/instance"
+)
+
+// privateRanges cover the ServiceCIDRs that are added while the instance runs.
+const privateRanges = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"
+
+// BypassProxy keeps connections within the cluster off the proxy of HTTPS_PROXY and HTTP_PROXY. Like k3s, it adds to
+// NO_PROXY, because some clients of Kubernetes have no other setting. It must be called before the first HTTP request.
+func BypassProxy(cfg instance.Config) error {
+	if cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy"), os.Getenv("HTTP_PROXY"), os.Getenv("http_proxy")) == "" {
+		return nil
+	}
+	// containerd inherits the shorter list, so that it still pulls from a company's registry through the proxy.
+	inherited := strings.FieldsFunc(cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
+		func(r rune) bool { return r == ',' })
+	own := []string{privateRanges, ".svc", "." + cfg.ClusterDomain}
+	for i, f := range cfg.Families {
+		own = append(own, f.PodCIDR.String(), f.ServiceCIDR.String())
+		nodes := f.NodeCIDR.String()
+		if cfg.Host { // the rest of the network is not the cluster's
+			nodes = cfg.Nodes[0].Addrs[i].String()
+		}
+		if !slices.Contains(inherited, nodes) {
+			inherited = append(inherited, nodes)
+		}
+	}
+	if err := os.Setenv("NO_PROXY", strings.Join(slices.Concat(inherited, own), ",")); err != nil {
+		return fmt.Errorf("set NO_PROXY: %w", err)
+	}
+	_, _ = http.ProxyFromEnvironment(&http.Request{URL: new(url.URL)}) // it reads the variables only once
+	if err := os.Setenv("NO_PROXY", strings.Join(inherited, ",")); err != nil {
+		return fmt.Errorf("set NO_PROXY: %w", err)
+	}
+	return nil
+}

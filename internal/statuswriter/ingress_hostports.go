@@ -1,0 +1,117 @@
+package statuswriter
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/cache"
+)
+
+// A hostPort comes before the proxy for all connections that arrive at a node's address. These include the connections
+// to the Service in front that another node has sent there. So a node with such a pod is left out.
+
+// HostPorts finds the pods that have TCP ports of nodes. Its methods are safe for concurrent use.
+type HostPorts struct{ pods cache.Indexer }
+
+const hostPortIndex = "pods with hostPorts by node"
+
+// WatchHostPorts adds an index to an informer of pods. It calls changed when a pod with a hostPort has changed.
+func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPorts, error) {
+	err := pods.AddIndexers(cache.Indexers{hostPortIndex: func(o any) ([]string, error) {
+		if pod, ok := o.(*corev1.Pod); ok && len(hostPorts(pod)) > 0 {
+			return []string{pod.Spec.NodeName}, nil
+		}
+		return nil, nil
+	}})
+	if err == nil {
+		_, err = pods.AddEventHandler(cache.FilteringResourceEventHandler{
+			FilterFunc: func(o any) bool {
+				pod, ok := o.(*corev1.Pod)
+				return !ok || len(hostPorts(pod)) > 0 // not ok: the informer has missed a deletion
+			},
+			Handler: cache.ResourceEventHandlerFuncs{AddFunc: func(any) { changed() }, DeleteFunc: func(any) { changed() }},
+		})
+	}
+	if err != nil {
+		return nil, fmt.Errorf("watch the hostPorts of pods: %w", err)
+	}
+	return &HostPorts{pods.GetIndexer()}, nil
+}
+
+// hostPorts returns the TCP ports that a pod's node forwards to it.
+func hostPorts(pod *corev1.Pod) (all []corev1.ContainerPort) {
+	if pod.Spec.NodeName == "" || pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded ||
+		pod.Status.Phase == corev1.PodFailed {
+		return nil
+	}
+	for i, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
+		if i >= len(pod.Spec.Containers) && c.RestartPolicy == nil {
+			continue // not a sidecar
+		}
+		for _, p := range c.Ports {
+			if p.HostPort != 0 && p.Protocol == corev1.ProtocolTCP {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+// takenPort is a port of a node's proxy that a pod has.
+type takenPort struct {
+	pod  corev1.ObjectReference
+	node string
+	port int32
+}
+
+// of returns the ports of a proxy that pods have. h may be nil.
+func (h *HostPorts) of(n proxy) (all []takenPort) {
+	if h == nil {
+		return nil
+	}
+	pods, _ := h.pods.ByIndex(hostPortIndex, n.Name) // the index exists
+	for _, o := range pods {
+		pod := o.(*corev1.Pod)
+		for _, p := range hostPorts(pod) {
+			at, err := netip.ParseAddr(p.HostIP)
+			if (err != nil || at.IsUnspecified() || slices.Contains(n.Addrs, at)) &&
+				(p.HostPort == int32(n.ports.HTTP) || p.HostPort == int32(n.ports.HTTPS)) {
+				all = append(all, takenPort{corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace,
+					Name: pod.Name, UID: pod.UID}, n.Name, p.HostPort})
+			}
+		}
+	}
+	return all
+}
+
+// leaveOutTaken removes the nodes on which a pod has a port of the proxy, and records an Event once for each such port.
+// If no node would be left, all stay and are marked: a connection that is not sent to another node still works.
+func (w *IngressWriter) leaveOutTaken(nodes []proxy) []proxy {
+	if w.plan.Empty() {
+		return nodes
+	}
+	taken := map[takenPort]bool{}
+	for i, n := range nodes {
+		for _, p := range w.cfg.HostPorts.of(n) {
+			nodes[i].taken, taken[p] = true, true
+			w.taken.add(p, time.Now())
+		}
+	}
+	w.taken.removeIf(func(p takenPort) bool { return !taken[p] })
+	result := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
+	if slices.ContainsFunc(nodes, func(n proxy) bool { return !n.taken }) {
+		nodes = slices.DeleteFunc(nodes, func(n proxy) bool { return n.taken })
+		result = "the node serves no Ingresses while the pod exists"
+	}
+	due, _ := w.taken.lasting(0)
+	for _, p := range due {
+		w.cfg.Events.Eventf(&p.pod, corev1.EventTypeWarning, "HostPortConflict",
+			"pod %s/%s has hostPort %d of %s, which the Ingress proxy needs: %s; choose another hostPort",
+			p.pod.Namespace, p.pod.Name, p.port, p.node, result)
+		w.taken.reported(p)
+	}
+	return nodes
+}

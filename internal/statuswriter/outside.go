@@ -1,0 +1,50 @@
+package statuswriter
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+
+	"minato/internal/apply/status"
+	"minato/internal/loadbalancer/ipam"
+	"minato/internal/model"
+)
+
+// outsideNetwork is the reason of Events about addresses for which no machine on the LAN asks.
+const outsideNetwork = "AddressOutsideNetwork"
+
+// outside says which of the addresses are outside the nodes' network; see ipam.Outside.
+func (a API) outside(l *model.LoadBalancing, addrs []netip.Addr) (text string, stranded bool) {
+	var all []string
+	for _, addr := range addrs {
+		if text, moved := ipam.Outside(l, a.FormerNetworks, addr); text != "" {
+			all, stranded = append(all, text), stranded || moved
+		}
+	}
+	return strings.Join(all, "; "), stranded
+}
+
+// tellProblem records an Event if a Service lacks an address, or else if its address is outside the nodes' network.
+func (w *Writer) tellProblem(ctx context.Context, l *model.LoadBalancing, d *ipam.Decision) error {
+	if text, _ := w.cfg.outside(l, d.Addrs); text != "" && d.Problem == "" {
+		return w.tell(ctx, d.Service, text, outsideNetwork, "%s", text)
+	}
+	return w.tell(ctx, d.Service, d.Problem, "AllocationFailed", "Failed to allocate IP for %q: %s", d.Service, d.Problem)
+}
+
+// observeOutside tells the board which Services have addresses outside the nodes' network.
+func (w *Writer) observeOutside(l *model.LoadBalancing, decisions []ipam.Decision) {
+	byStranded := map[bool][]string{}
+	for _, d := range decisions {
+		if text, stranded := w.cfg.outside(l, d.Addrs); text != "" {
+			byStranded[stranded] = append(byStranded[stranded], "Service "+d.Service.String()+": "+text)
+		}
+	}
+	var found []status.Finding
+	for _, stranded := range []bool{true, false} {
+		if all := byStranded[stranded]; len(all) > 0 {
+			found = append(found, status.Finding{Part: "load balancers", Text: summary(all), Broken: stranded})
+		}
+	}
+	w.cfg.Board.Observe(Component, found...)
+}
