@@ -144,9 +144,9 @@ func TestBadConfigurationsSayWhatToDo(t *testing.T) {
 			"choose ranges that do not overlap"},
 		"too small":            {Config{Families: []Family{{PodCIDR: prefix("10.1.0.0/25")}}}, 1, "an IPv4 range of /24"},
 		"no room for the pods": {Config{Families: []Family{{PodCIDR: prefix("10.1.0.0/23")}}}, 3, "larger range"},
-		"address outside":      {Config{Nodes: []Node{{"a", addrs("192.168.0.1")}}}, 0, "is not in --node-cidr"},
-		"address of the host":  {Config{Nodes: []Node{{"a", addrs("172.30.0.1")}}}, 0, "belongs to the host"},
-		"two of one family": {Config{Nodes: []Node{{"a", addrs("172.30.0.11", "172.30.0.12")}}}, 0,
+		"address outside":      {Config{Nodes: []Node{{Name: "a", Addrs: addrs("192.168.0.1")}}}, 0, "is not in --node-cidr"},
+		"address of the host":  {Config{Nodes: []Node{{Name: "a", Addrs: addrs("172.30.0.1")}}}, 0, "belongs to the host"},
+		"two of one family": {Config{Nodes: []Node{{Name: "a", Addrs: addrs("172.30.0.11", "172.30.0.12")}}}, 0,
 			"one address of each IP family"},
 		"too small for IPv6": {Config{Families: []Family{{IPv6: true, PodCIDR: prefix("fd00::/80")}}}, 1,
 			"an IPv6 range of /64"},
@@ -164,7 +164,7 @@ func TestBadConfigurationsSayWhatToDo(t *testing.T) {
 
 func TestNodesMayBeNamedByTheirAddress(t *testing.T) {
 	c := Config{Families: []Family{{NodeCIDR: netip.MustParsePrefix("192.168.0.0/24")}},
-		Nodes: []Node{{"192.168.0.11", addrs("192.168.0.11")}}}
+		Nodes: []Node{{Name: "192.168.0.11", Addrs: addrs("192.168.0.11")}}}
 	complete(t, c, 0)
 }
 
