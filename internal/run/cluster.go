@@ -154,7 +154,7 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxi
 		Warn:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
 		Except:  map[model.ServiceName]bool{model.DNSService: true},
 		Metrics: []prometheus.Collector{u.limits},
-		Proxy:   &node.Proxy{ServiceCIDRs: u.cfg.ServiceCIDRs(), IPv4Only: !u.cfg.HasIPv6(), Localhost: true},
+		Proxy:   &node.Proxy{ServiceCIDRs: guardedServiceRanges(u.cfg), IPv4Only: !u.cfg.HasIPv6(), Localhost: true},
 		DNS:     n.DNS, LoadBalancer: &node.LoadBalancer{Alone: u.cfg.Host},
 		Ingress: &node.Ingress{Settings: u.cfg.Ingress, Shared: u.cfg.Host, OnChange: proxies.Notify,
 			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain},

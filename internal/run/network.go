@@ -42,6 +42,13 @@ func (u *up) startNetwork() error {
 	for _, n := range u.network.Notices {
 		u.Say("  %s; run: %s", n.Problem, n.Command)
 	}
+	hidden, err := u.network.Overlaps(u.Context())
+	if err != nil {
+		return err
+	}
+	for _, f := range hidden {
+		u.Say("  warning: %s", f.Text)
+	}
 	if err := u.saveConfig(); err != nil { // now that the ranges are known to be free
 		return err
 	}
@@ -140,6 +147,7 @@ func (u *up) probe() error {
 func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger) nodes.Config {
 	c := nodes.Config{
 		Name: inst.Name, StateDir: inst.StateDir, HostPorts: []uint16{cfg.APIPort}, LANAccess: cfg.LANAccess, Log: log,
+		Established: established(inst, cfg), Resolvers: resolvers(cfg),
 	}
 	for _, f := range cfg.Families {
 		family := nodes.Family{NodeCIDR: f.NodeCIDR, PodCIDR: f.PodCIDR, ServiceCIDR: f.ServiceCIDR}

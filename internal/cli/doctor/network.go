@@ -90,9 +90,17 @@ func forwarding(_ context.Context, s System, _ Want) (Finding, error) {
 }
 
 func ranges(_ context.Context, s System, _ Want) (Finding, error) {
-	_, err := s.Look()
+	seen, err := s.Look()
 	var used *nodes.RangeError
 	switch {
+	case errors.As(err, &used) && used.Established:
+		return fail("take that link down first", "%s is in use by %s", used.Wanted, used.User)
+	case len(seen.Hidden) > 0:
+		var all []string
+		for _, f := range seen.Hidden {
+			all = append(all, f.Text)
+		}
+		return warn("nothing, unless you need those machines", "%s", strings.Join(all, "; "))
 	case errors.As(err, &used):
 		return fail("choose another range with "+used.Flag, "%s is in use by %s", used.Wanted, used.User)
 	case err != nil:

@@ -16,9 +16,10 @@ import (
 // host's own table, its firewall and its routes follow it.
 type border struct {
 	Family
-	link      string   // the host's link into the LAN
-	hostPorts []uint16 // Config.HostPorts
-	lanAccess bool     // Config.LANAccess
+	link      string       // the host's link into the LAN
+	hostPorts []uint16     // Config.HostPorts
+	lanAccess bool         // Config.LANAccess
+	resolvers []netip.Addr // Config.Resolvers
 	onHost    *hostNode
 }
 
@@ -31,7 +32,8 @@ type hostNode struct {
 
 func newBorders(c Config) (all []border) {
 	for i, f := range c.Families {
-		b := border{Family: f, link: HostLink(c.Name), hostPorts: c.HostPorts, lanAccess: c.LANAccess}
+		b := border{Family: f, link: HostLink(c.Name), hostPorts: c.HostPorts, lanAccess: c.LANAccess,
+			resolvers: c.Resolvers}
 		if c.onHost() {
 			b.onHost = &hostNode{addr: c.Nodes[0].Addrs[i], pods: c.Nodes[0].PodCIDRs[i]}
 			for _, a := range c.DataPath.Addrs {
@@ -87,17 +89,24 @@ func (b border) received() (all []passage) {
 	return all
 }
 
-// routes returns routes that keep packets to pods and Services from leaving by the default route.
-func (b border) routes(instance string) []netlink.Route {
-	unreachable := netlink.Route{Type: unix.RTN_UNREACHABLE, Priority: metric(instance)}
-	if b.onHost == nil {
-		return []netlink.Route{route(b.PodCIDR, unreachable), route(b.ServiceCIDR, unreachable)}
+// routes returns routes that keep packets to pods and Services from leaving by the default route. They leave out the
+// host's resolvers.
+func (b border) routes(instance string) (all []netlink.Route) {
+	pods := netlink.Route{Type: unix.RTN_UNREACHABLE, Priority: metric(instance)}
+	services := pods
+	if b.onHost != nil {
+		pods.Priority = nodeMetric(instance)
+		// The kernel needs a route to a ClusterIP before it translates the destination. Packets that are not translated
+		// end on lo, which drops them.
+		services = netlink.Route{LinkIndex: loopbackIndex, Src: b.onHost.addr.AsSlice(), MTU: mtu, Priority: pods.Priority}
 	}
-	unreachable.Priority = nodeMetric(instance)
-	// The kernel needs a route to a ClusterIP before it translates the destination. Packets that are not translated end
-	// on lo, which drops them.
-	return []netlink.Route{route(b.PodCIDR, unreachable), route(b.ServiceCIDR, netlink.Route{LinkIndex: loopbackIndex,
-		Src: b.onHost.addr.AsSlice(), MTU: mtu, Priority: nodeMetric(instance)})}
+	for _, p := range Without([]netip.Prefix{b.PodCIDR}, b.resolvers) {
+		all = append(all, route(p, pods))
+	}
+	for _, p := range Without([]netip.Prefix{b.ServiceCIDR}, b.resolvers) {
+		all = append(all, route(p, services))
+	}
+	return all
 }
 
 // exprs returns the passage as an accepting rule in one of iptables' own chains.

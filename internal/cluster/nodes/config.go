@@ -22,6 +22,8 @@
 //	forwarding.go                    the parameters by which the machine forwards packets
 //	hostnode.go, machine.go          a Host node: the machine itself is the node
 //	ranges.go                        whether the machine uses the addresses for something else
+//	defaults.go, overlaps.go         which routes are default routes, and which networks the ranges hide
+//	policy.go                        rules that keep the cluster reachable beside the policy rules of a VPN
 //	reach.go                         questions of `minato explain`
 //	space.go, veth.go, sysctl.go     links, addresses, routes and kernel parameters of any namespace
 //	tables.go, match.go, names.go    nftables tables, the parts of their rules, and all names
@@ -49,6 +51,11 @@ type Config struct {
 	Log       *slog.Logger
 	// DataPath lists what the data path of a Host node adds to the host's namespace. Delete removes it.
 	DataPath DataPath
+	// Established says that the cluster has data, so that its ranges cannot change. Up then accepts ranges that overlap
+	// networks of the host, and Overlaps reports them.
+	Established bool
+	// Resolvers are DNS servers that the host still has to reach if their addresses are in the pod or Service range.
+	Resolvers []netip.Addr
 }
 
 // DataPath lists what a data path adds to the namespace of its node: the names of its nftables tables, and the

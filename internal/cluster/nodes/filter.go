@@ -155,10 +155,9 @@ func outsideLinks(host *space) (names []string, err error) {
 		return nil, err
 	}
 	outside := map[int]bool{}
-	for _, r := range routes {
-		if r.Type == unix.RTN_UNICAST && prefixOf(r.Dst).Bits() <= 1 { // OpenVPN splits the default route in two
-			outside[r.LinkIndex] = true
-		}
+	defaults, _ := splitDefaults(routes)
+	for _, r := range defaults {
+		outside[r.LinkIndex] = true
 	}
 	for _, l := range links {
 		if !slices.Contains([]string{"veth", "tun", "dummy"}, kindOf(l)) { // these kinds connect guests to a bridge

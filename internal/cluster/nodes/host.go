@@ -98,7 +98,7 @@ func (h *host) setOwnRoutes() error {
 
 // forward sets the routes of the host, turns forwarding on and opens its firewall for the nodes.
 func (h *host) forward() ([]Notice, error) {
-	if err := h.setOwnRoutes(); err != nil {
+	if err := errors.Join(h.setOwnRoutes(), h.repairPolicy()); err != nil {
 		return nil, err
 	}
 	if err := h.set(h.ns, forwardingSysctls(h.borders, h.before)); err != nil {
@@ -123,7 +123,8 @@ func (h *host) isOwnRoute(r netlink.Route) bool {
 // restore undoes everything, even if Up has stopped halfway. The filter is deleted last, and stays if the forwarding
 // parameters cannot be restored.
 func (h *host) restore(j *journal) error {
-	err := errors.Join(h.deleteLinks(), h.removeDataPath(j), h.firewall().restore(), h.setRoutes(nil, h.isOwnRoute))
+	err := errors.Join(h.deleteLinks(), h.removeDataPath(j), h.firewall().restore(), h.setRoutes(nil, h.isOwnRoute),
+		h.removePolicy())
 	if failed := h.forwarding().restore(j); failed != nil {
 		return errors.Join(err, failed)
 	}

@@ -27,6 +27,8 @@ func (n *Network) steps() []step {
 		{"the packet filter of the host", routing | rulesetChanged, repairs(n.host.repairFilter)},
 		{"the link to the nodes", linksChanged | addressesChanged, n.repairLink},
 		{"the routes of the host", routing, repairs(n.repairRoutes)},
+		{"the policy rules of the host", policyChanged, repairs(n.host.repairPolicy)},
+		{"the ranges of the cluster", routing | policyChanged, n.Overlaps},
 	}
 }
 

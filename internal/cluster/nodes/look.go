@@ -6,8 +6,9 @@ import "minato/internal/sys/nfnl"
 
 // Firewall lists the firewalls that were found on the host.
 type Firewall struct {
-	Opened  []string // names of those that Up opens for the nodes by itself
-	Notices []Notice // about those that only the user can open
+	Opened  []string  // names of those that Up opens for the nodes by itself
+	Notices []Notice  // about those that only the user can open
+	Hidden  []Finding // about networks that the ranges of an established cluster hide
 }
 
 // Look checks that the ranges of cfg are free on the host, and finds the host's firewalls. It changes nothing.
@@ -21,6 +22,9 @@ func Look(cfg Config) (Firewall, error) {
 		return Firewall{}, err
 	}
 	var f Firewall
+	if f.Hidden, err = overlaps(host, cfg); err != nil {
+		return Firewall{}, err
+	}
 	chains, err := host.nft.Chains(nfnl.IPv4, filterTable)
 	if err != nil {
 		return Firewall{}, err

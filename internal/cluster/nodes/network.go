@@ -16,9 +16,10 @@ type Network struct {
 	// Notices list what the user still has to do on the host.
 	Notices []Notice
 
-	host  *host
-	lan   *lan // nil with a Host node
-	nodes map[string]*node
+	config Config
+	host   *host
+	lan    *lan // nil with a Host node
+	nodes  map[string]*node
 
 	keeper keeper
 }
@@ -42,7 +43,7 @@ func Up(ctx context.Context, cfg Config) (*Network, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Network{host: host, nodes: map[string]*node{}}
+	n := &Network{config: cfg, host: host, nodes: map[string]*node{}}
 	if err := n.up(ctx, cfg); err != nil {
 		n.Close()
 		return nil, err

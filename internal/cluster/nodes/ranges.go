@@ -14,12 +14,17 @@ import (
 
 // RangeError names a range that is in use, its user, and the flag that chooses another range.
 type RangeError struct {
-	Wanted netip.Prefix
-	User   string
-	Flag   string // with its dashes
+	Wanted      netip.Prefix
+	User        string
+	Flag        string // with its dashes
+	Established bool   // see Config.Established
 }
 
 func (e *RangeError) Error() string {
+	if e.Established {
+		return fmt.Sprintf("range %s is already used by %s; take that link down first, because another %s needs "+
+			"`minato delete`, which deletes the cluster's data", e.Wanted, e.User, e.Flag)
+	}
 	return fmt.Sprintf("range %s is already used by %s; choose another one with %s", e.Wanted, e.User, e.Flag)
 }
 
@@ -28,8 +33,9 @@ func (e *RangeError) Is(target error) bool { return target == ErrRangeInUse }
 
 // use is a range of addresses that the host uses for something other than the instance.
 type use struct {
-	prefix netip.Prefix
-	user   string
+	prefix  netip.Prefix
+	user    string
+	address bool // of a link; false for a route
 }
 
 // checkRanges refuses ranges that the host already uses. Unreachable routes do not count, so that two instances can
@@ -45,12 +51,15 @@ func checkRanges(host *space, c Config) error {
 				return fmt.Errorf("this machine does not have the address %s; choose one of its addresses for node %s", addr,
 					c.Nodes[0].Name)
 			}
-			f.NodeCIDR = netip.Prefix{} // it is the machine's own
 		}
-		for _, wanted := range []RangeError{{f.NodeCIDR, "", "--node-cidr"}, {f.PodCIDR, "", "--pod-cidr"},
-			{f.ServiceCIDR, "", "--service-cidr"}} {
-			if i := slices.IndexFunc(uses, func(u use) bool { return u.prefix.Overlaps(wanted.Wanted) }); i >= 0 {
-				wanted.User = uses[i].user
+		for _, wanted := range f.ranges(c) {
+			// An established cluster cannot start only if the host has an address in the network of the nodes.
+			refused := func(u use) bool {
+				return u.prefix.Overlaps(wanted.Wanted) &&
+					(!c.Established || u.address && wanted.Wanted == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr()))
+			}
+			if i := slices.IndexFunc(uses, refused); i >= 0 {
+				wanted.User, wanted.Established = uses[i].user, c.Established
 				return &wanted
 			}
 		}
@@ -79,18 +88,19 @@ func (s *space) uses(c Config) (all []use, err error) {
 			addrs = slices.DeleteFunc(addrs, func(p netip.Prefix) bool { return slices.Contains(c.DataPath.Addrs, p.Addr()) })
 		}
 		for _, p := range addrs {
-			all = append(all, use{p, fmt.Sprintf("link %s (%s)", l.Attrs().Name, p)})
+			all = append(all, use{p, fmt.Sprintf("link %s (%s)", l.Attrs().Name, p), true})
 		}
 	}
 	routes, err := s.routesBy(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, err
 	}
+	_, routes = splitDefaults(routes)
 	for _, r := range routes {
 		name, theirs := names[r.LinkIndex]
 		ours := r.LinkIndex != 0 && !theirs || r.Protocol == routeProtocol
-		if dst := prefixOf(r.Dst); r.Type == unix.RTN_UNICAST && dst.Bits() > 0 && !ours {
-			all = append(all, use{dst, describeRoute(dst, r, name)})
+		if dst := prefixOf(r.Dst); !ours {
+			all = append(all, use{dst, describeRoute(dst, r, name), false})
 		}
 	}
 	return all, nil

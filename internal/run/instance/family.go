@@ -32,9 +32,9 @@ type limits struct{ node, pods, service, nodePods int }
 
 func (f Family) limits() limits {
 	if f.IPv6 {
-		return limits{node: 116, pods: 64, service: 123, nodePods: 64}
+		return limits{node: 116, pods: 64, service: 124, nodePods: 64}
 	}
-	return limits{node: 28, pods: 24, service: 27, nodePods: 24}
+	return limits{node: 28, pods: 24, service: 28, nodePods: 24}
 }
 
 // name returns the name of the family for messages.

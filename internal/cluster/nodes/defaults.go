@@ -1,0 +1,75 @@
+//go:build linux
+
+package nodes
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// splitDefaults separates the unicast routes that make up a default route from the others. VPN clients split theirs, so
+// that it wins over the machine's own: into halves, quarters, or a list that leaves out some networks. Such routes
+// share a link and a table, and together cover at least half of the internet. A route inside of one of them is not a
+// part: it names a network of its own.
+func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
+	type way struct{ family, table, link int }
+	routes = slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Type != unix.RTN_UNICAST })
+	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
+		p, q := prefixOf(a.Dst), prefixOf(b.Dst)
+		if c := p.Addr().Compare(q.Addr()); c != 0 {
+			return c
+		}
+		return p.Bits() - q.Bits()
+	})
+	last, covered, nested := map[way]netip.Prefix{}, map[way]float64{}, make([]bool, len(routes))
+	for i, r := range routes {
+		w, dst := way{r.Family, r.Table, r.LinkIndex}, prefixOf(r.Dst)
+		if nested[i] = last[w].Overlaps(dst); !nested[i] && dst.Bits() > 0 {
+			last[w] = dst
+			covered[w] += shareOfInternet(dst)
+		}
+	}
+	for i, r := range routes {
+		const widestPrivate = 7 // fc00::/7
+		bits := prefixOf(r.Dst).Bits()
+		if bits <= 1 || covered[way{r.Family, r.Table, r.LinkIndex}] >= 0.5 && (!nested[i] || bits < widestPrivate) {
+			defaults = append(defaults, r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return defaults, others
+}
+
+// shareOfInternet returns the part of the internet's addresses that p has. For IPv6, these are 2000::/3.
+func shareOfInternet(p netip.Prefix) float64 {
+	all := netip.PrefixFrom(netip.AddrFrom16([16]byte{0x20}), 3)
+	switch {
+	case p.Addr().Is4():
+		return math.Ldexp(1, -p.Bits())
+	case p.Overlaps(all):
+		return min(1, math.Ldexp(1, all.Bits()-p.Bits()))
+	}
+	return 0
+}
+
+// Without returns prefixes that cover the same addresses as ranges, except addrs.
+func Without(ranges []netip.Prefix, addrs []netip.Addr) (rest []netip.Prefix) {
+	for _, p := range ranges {
+		switch {
+		case !slices.ContainsFunc(addrs, p.Contains):
+			rest = append(rest, p)
+		case !p.IsSingleIP():
+			upper := p.Addr().AsSlice()
+			upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+			middle, _ := netip.AddrFromSlice(upper)
+			halves := []netip.Prefix{netip.PrefixFrom(p.Addr(), p.Bits()+1), netip.PrefixFrom(middle, p.Bits()+1)}
+			rest = append(rest, Without(halves, addrs)...)
+		}
+	}
+	return rest
+}
