@@ -19,7 +19,8 @@
 //	ports.go                         the ports of a node that lead to pods (hostPort)
 //	border.go                        which packets pass between the cluster and the rest of the machine
 //	host.go, filter.go, firewall.go  the machine itself: routes, its packet filter, and the firewalls of others
-//	forwarding.go                    the parameters by which the machine forwards packets
+//	mss.go                           TCP segments that fit the uplink
+//	forwarding.go, keepforwarding.go the parameters by which the machine forwards packets
 //	hostnode.go, machine.go          a Host node: the machine itself is the node
 //	ranges.go                        whether the machine uses the addresses for something else
 //	defaults.go, overlaps.go         which routes are default routes, and which networks the ranges hide

@@ -41,6 +41,7 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 			b.guardInside(t)
 			t.checkSources()
 		}
+		b.clampMSS(t)
 		t.chain("postrouting", "nat", nfnl.Postrouting, nfnl.PrioritySNAT, b.masquerade()...)
 	}
 	return h.commit(batch)

@@ -31,42 +31,109 @@ const (
 	forwardChain = "FORWARD"
 	dockerChain  = "DOCKER-USER"
 	inputChain   = "INPUT"
+	outputChain  = "OUTPUT"
 )
 
 func hasChain(chains []nfnl.Chain, name string) bool {
 	return slices.ContainsFunc(chains, func(ch nfnl.Chain) bool { return ch.Name == name })
 }
 
-// open inserts accepting rules into the chains of iptables. It returns a notice for each other firewall that may drop
-// the nodes' packets.
-func (w firewall) open() ([]Notice, error) {
-	b := nfnl.NewBatch()
-	if err := w.deleteRules(b); err != nil {
-		return nil, err
-	}
-	for _, border := range w.borders {
-		chains, err := w.nft.Chains(border.nft(), filterTable)
+// opening is the traffic that a chain of iptables has to accept.
+type opening struct {
+	family   nfnl.Family
+	chain    string
+	passages []passage
+}
+
+// openings returns an opening for each of iptables' chains that the cluster's packets pass.
+func (w firewall) openings() (all []opening, err error) {
+	for _, b := range w.borders {
+		chains, err := w.nft.Chains(b.nft(), filterTable)
 		if err != nil {
 			return nil, err
 		}
 		forward := forwardChain
-		if hasChain(chains, dockerChain) {
-			forward = dockerChain
+		if hasChain(chains, dockerChain) && hasChain(chains, forwardChain) {
+			rules, err := w.nft.Rules(b.nft(), filterTable, forwardChain)
+			if err != nil {
+				return nil, err
+			}
+			if slices.ContainsFunc(rules, jumpsToDocker) { // not after `iptables -F`
+				forward = dockerChain
+			}
 		}
-		for chain, wanted := range map[string][]passage{forward: border.forwarded(), inputChain: border.received()} {
-			if !hasChain(chains, chain) {
-				continue
+		sent := []passage{{out: b.link}}
+		if b.onHost != nil {
+			sent = []passage{{dst: b.PodCIDR}}
+		}
+		for _, o := range []opening{{b.nft(), forward, b.forwarded()}, {b.nft(), inputChain, b.received()},
+			{b.nft(), outputChain, sent}} {
+			// Most firewalls let the host send everything, and need no rule for that.
+			needed := func(ch nfnl.Chain) bool { return ch.Name == o.chain && (ch.Name != outputChain || ch.Drops) }
+			if slices.ContainsFunc(chains, needed) {
+				all = append(all, o)
 			}
-			for _, p := range slices.Backward(wanted) {
-				b.InsertRule(nfnl.Rule{Family: border.nft(), Table: filterTable, Chain: chain, Comment: owner(w.instance),
-					Exprs: p.exprs()})
-			}
+		}
+	}
+	return all, nil
+}
+
+func jumpsToDocker(r nfnl.Rule) bool {
+	return slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
+		_, v := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
+		return e.Name == "immediate" && v != nil && v.Chain == dockerChain
+	})
+}
+
+// open inserts accepting rules into the chains of iptables. It returns a notice for each other firewall that may drop
+// the nodes' packets.
+func (w firewall) open() ([]Notice, error) {
+	if err := w.insertRules(); err != nil {
+		return nil, err
+	}
+	return w.notices()
+}
+
+// insertRules replaces our rules in iptables' chains.
+func (w firewall) insertRules() error {
+	openings, err := w.openings()
+	if err != nil {
+		return err
+	}
+	b := nfnl.NewBatch()
+	if err := w.deleteRules(b); err != nil {
+		return err
+	}
+	for _, o := range openings {
+		for _, p := range slices.Backward(o.passages) {
+			b.InsertRule(nfnl.Rule{Family: o.family, Table: filterTable, Chain: o.chain, Comment: owner(w.instance),
+				Exprs: p.exprs()})
 		}
 	}
 	if err := w.nft.Commit(b); err != nil {
-		return nil, fmt.Errorf("let the nodes through the host's firewall: %w", err)
+		return fmt.Errorf("let the nodes through the host's firewall: %w", err)
 	}
-	return w.notices()
+	return nil
+}
+
+// repair inserts our rules again if a chain has too few or too many. It does not move them past a rule that the user
+// has inserted before them, which would take that rule's effect away.
+func (w firewall) repair() error {
+	openings, err := w.openings()
+	if err != nil {
+		return err
+	}
+	for _, o := range openings {
+		rules, err := w.nft.Rules(o.family, filterTable, o.chain)
+		if err != nil {
+			return err
+		}
+		ours := slices.DeleteFunc(rules, func(r nfnl.Rule) bool { return commentOf(r) != owner(w.instance) })
+		if len(ours) != len(o.passages) {
+			return w.insertRules()
+		}
+	}
+	return nil
 }
 
 // restore deletes our rules from all chains of iptables' filter table.

@@ -21,7 +21,9 @@ type host struct {
 	borders  []border
 	// After Up, only the steps of Keep use these:
 	before  []sysctlChange // parameters that forwarding has changed
-	outside []string       // the outsideLinks in the tables
+	journal *journal
+	written string   // the tables, as fingerprint has read them after repairTables wrote them
+	outside []string // the outsideLinks in the tables
 }
 
 func openHost(c Config) (*host, error) {
@@ -37,6 +39,7 @@ func (h *host) firewall() firewall     { return firewall{h.space, h.instance, h.
 
 // guard creates the host's tables, whose filter has to exist before the host forwards.
 func (h *host) guard(j *journal) (err error) {
+	h.journal = j
 	if h.outside, err = outsideLinks(h.space); err != nil {
 		return err
 	}
@@ -179,9 +182,39 @@ func (h *host) repairFilter() error {
 	if err := h.setTables(h.before, outside); err != nil {
 		return err
 	}
-	if _, err := h.firewall().open(); err != nil {
-		return err
-	}
 	h.outside = outside
 	return nil
+}
+
+// repairTables rewrites the host's tables when their rules have changed, as after `nft flush table`.
+func (h *host) repairTables() error {
+	now, err := h.fingerprint()
+	if err != nil || now != "" && now == h.written {
+		return err
+	}
+	if err := h.setTables(h.before, h.outside); err != nil {
+		return err
+	}
+	h.written, err = h.fingerprint()
+	return err
+}
+
+// fingerprint describes the rules in the host's tables, without their counters.
+func (h *host) fingerprint() (string, error) {
+	var all []byte
+	for _, b := range h.borders {
+		rules, err := h.nft.Rules(b.nft(), TableName(h.instance), "")
+		if err != nil {
+			return "", err
+		}
+		for _, r := range rules {
+			all = append(all, r.Chain...)
+			for _, e := range r.Exprs {
+				if e.Name != "counter" {
+					all = append(all, e.Data...)
+				}
+			}
+		}
+	}
+	return string(all), nil
 }

@@ -24,11 +24,14 @@ type step struct {
 func (n *Network) steps() []step {
 	const routing = linksChanged | addressesChanged | routesChanged
 	return []step{
-		{"the packet filter of the host", routing | rulesetChanged, repairs(n.host.repairFilter)},
+		{"the packet filter of the host", routing, repairs(n.host.repairFilter)},
+		{"the tables of the host", rulesetChanged, repairs(n.host.repairTables)},
+		{"the rules in iptables", rulesetChanged, repairs(n.host.firewall().repair)},
 		{"the link to the nodes", linksChanged | addressesChanged, n.repairLink},
 		{"the routes of the host", routing, repairs(n.repairRoutes)},
 		{"the policy rules of the host", policyChanged, repairs(n.host.repairPolicy)},
 		{"the ranges of the cluster", routing | policyChanged, n.Overlaps},
+		{"forwarding", ticked | linksChanged, n.host.repairForwarding},
 	}
 }
 

@@ -24,6 +24,8 @@ func DecodeChain(f Family, b []byte) Chain {
 			ch.Name = Text(v)
 		case unix.NFTA_CHAIN_TYPE:
 			ch.Type = Text(v)
+		case unix.NFTA_CHAIN_POLICY:
+			ch.Drops = VerdictCode(U32(v)) == Drop
 		case unix.NFTA_CHAIN_HOOK:
 			ch.Hook = Hook(U32(Attr(v, unix.NFTA_HOOK_HOOKNUM)))
 			ch.Priority = int32(U32(Attr(v, unix.NFTA_HOOK_PRIORITY)))

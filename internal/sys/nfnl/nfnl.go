@@ -101,6 +101,7 @@ type Chain struct {
 	Type     string
 	Hook     Hook
 	Priority int32
+	Drops    bool // its policy is drop; only when read from the kernel
 }
 
 // Rule is an nftables rule. The kernel assigns the Handle, which is needed to delete the rule.

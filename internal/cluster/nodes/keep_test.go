@@ -1,0 +1,131 @@
+//go:build linux
+
+package nodes
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/netns/netnstest"
+)
+
+// keep runs Keep until the returned function is called.
+func keep(t *testing.T, n *Network) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var keeping sync.WaitGroup
+	keeping.Go(func() {
+		if err := n.Keep(ctx, func([]Finding) {}); err != nil {
+			t.Error(err)
+		}
+	})
+	stop = func() { cancel(); keeping.Wait() }
+	t.Cleanup(stop)
+	return stop
+}
+
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(netnstest.Wait); !done(); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("waited in vain for %s", what)
+		}
+	}
+}
+
+func TestKeepRepairsTheWayOut(t *testing.T) {
+	for what, change := range map[string]string{
+		"policy":        "iptables -P FORWARD DROP; iptables -P INPUT DROP; iptables -P OUTPUT DROP",
+		"restore":       `printf '*filter\n:FORWARD DROP [0:0]\nCOMMIT\n' | iptables-restore`,
+		"Docker, flush": "iptables -N DOCKER-USER; iptables -P FORWARD DROP; iptables -F",
+		"own table":     "nft flush table ip TABLE",
+		"ip_forward":    "sysctl net.ipv4.ip_forward=0",
+		"uplink":        "sysctl net.ipv4.conf.wan0.forwarding=0",
+		"link":          "ip link delete LINK",
+	} {
+		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			w := netnstest.New(t)
+			c := config(t, w, 1)
+			n := up(t, c)
+			p := attach(t, n, "node1")
+			keep(t, n)
+			netnstest.Run(t, w.Host, "sh", "-ec",
+				strings.NewReplacer("TABLE", TableName(c.Name), "LINK", HostLink(c.Name)).Replace(change))
+			s := netnstest.ServeTCP(t, w.Internet, "s", netnstest.FarAddr+":0")
+			await(t, "the way out", func() bool {
+				a, err := netnstest.AskBriefly(p.NS, "tcp", s.Addr.String())
+				return err == nil && a.Peer.String() == netnstest.HostAddr
+			})
+			netnstest.MustAsk(t, p.NS, "tcp", netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443").Addr.String())
+		})
+	}
+}
+
+func TestRightRulesAreLeftAlone(t *testing.T) {
+	w := netnstest.New(t)
+	netnstest.Run(t, w.Host, "iptables", "-P", "FORWARD", "DROP")
+	n := up(t, config(t, w, 1))
+	n.reconcile(t.Context(), allChanged)
+	netnstest.Run(t, w.Host, "sh", "-c", "iptables-save -t filter | iptables-restore")
+	before, _ := n.host.nft.Generation()
+	n.reconcile(t.Context(), allChanged)
+	if after, err := n.host.nft.Generation(); err != nil || after != before {
+		t.Errorf("generation %d after %d: %v", after, before, err)
+	}
+}
+
+func TestForwardingThatTheUserTurnedOffIsOffAfterDelete(t *testing.T) {
+	w := netnstest.New(t)
+	netnstest.Run(t, w.Host, "sysctl", "net.ipv4.ip_forward=1")
+	c := config(t, w, 1)
+	n := up(t, c)
+	netnstest.Run(t, w.Host, "sysctl", "net.ipv4.ip_forward=0")
+	n.reconcile(t.Context(), allChanged)
+	during := netnstest.Run(t, w.Host, "sysctl", "-n", "net.ipv4.ip_forward")
+	deleteNow(t, c)
+	if after := netnstest.Run(t, w.Host, "sysctl", "-n", "net.ipv4.ip_forward"); during+after != "1\n0\n" {
+		t.Errorf("ip_forward is %q, and after Delete %q", during, after)
+	}
+}
+
+func TestSegmentsFitAnUplinkThatShrinks(t *testing.T) {
+	for what, configure := range map[string]func(*testing.T, *netnstest.World) Config{
+		"nodes": func(t *testing.T, w *netnstest.World) Config { return config(t, w, 1) }, "host": hostConfig} {
+		t.Run(what, func(t *testing.T) {
+			w := netnstest.New(t)
+			p := attach(t, up(t, configure(t, w)), "node1")
+			netnstest.Run(t, w.Host, "ip", "link", "set", netnstest.HostUplink, "mtu", "1400")
+			at := netip.MustParseAddrPort(netnstest.FarAddr + ":80").String()
+			l, err := w.Internet.Listen(t.Context(), "tcp", at)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Close()
+			client, err := p.DialContext(t.Context(), "tcp", at)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close()
+			server, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer server.Close()
+			for _, c := range []net.Conn{client, server} {
+				raw, _ := c.(*net.TCPConn).SyscallConn()
+				var size int
+				raw.Control(func(fd uintptr) { size, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG) })
+				if err != nil || size > 1360 || size < 1340 {
+					t.Errorf("%s sends segments of %d bytes: %v", c.LocalAddr(), size, err)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,87 @@
+//go:build linux
+
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"path"
+	"slices"
+)
+
+// repairForwarding turns forwarding on again after another program has turned it off, as `sysctl --system` may.
+func (h *host) repairForwarding(context.Context) (found []Finding, err error) {
+	for _, b := range h.borders {
+		var now []sysctlChange
+		err := h.ns.Do(func() (err error) {
+			now, err = observeForwarding(b.ipv6(), b.link)
+			return err
+		})
+		if err == nil && len(now) > 0 {
+			err = h.forwardAgain(now)
+		}
+		if err == nil && !b.ipv6() { // IPv6 has no such switch for each link
+			found, err = h.repairLinkForwarding(b)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
+// forwardAgain takes a family's parameters as the ones to restore, because they are the user's latest choice. The
+// filter then keeps the host's other networks apart, even if the host was a router before.
+func (h *host) forwardAgain(now []sysctlChange) error {
+	family := familyPath(now[0].Name)
+	for _, old := range h.before {
+		renewed := slices.ContainsFunc(now, func(s sysctlChange) bool { return s.Name == old.Name })
+		if familyPath(old.Name) != family || path.Base(old.Name) == "accept_ra" && !renewed {
+			now = append(now, old)
+		}
+	}
+	if err := h.journal.record(func() { h.journal.Sysctls = now }); err != nil {
+		return err
+	}
+	h.before = now
+	if err := h.setTables(h.before, h.outside); err != nil {
+		return err
+	}
+	h.log.Info("turning forwarding on again", "parameter", now[0].Name)
+	return h.set(h.ns, forwardingSysctls(h.borders, h.before))
+}
+
+// repairLinkForwarding turns on the IPv4 forwarding of the instance's link. It does so for the uplink only if the
+// instance has turned on forwarding; otherwise that parameter is the user's.
+func (h *host) repairLinkForwarding(b border) ([]Finding, error) {
+	parameter := func(link string) sysctl { return sysctl{"net/ipv4/conf/" + link + "/forwarding", "1", true} }
+	if b.onHost == nil {
+		if err := h.set(h.ns, []sysctl{parameter(b.link)}); err != nil {
+			return nil, err
+		}
+	}
+	routes, err := h.RouteGet(net.IPv4(192, 0, 2, 1)) // any address behind the default route; nothing is sent
+	if err != nil || len(routes) == 0 {
+		return nil, nil // the machine is offline
+	}
+	link, err := h.LinkByIndex(routes[0].LinkIndex)
+	if err != nil {
+		return nil, fmt.Errorf("find the uplink: %w", err)
+	}
+	name := link.Attrs().Name
+	if slices.ContainsFunc(h.before, func(s sysctlChange) bool { return s.Name == forwarding4 }) {
+		return nil, h.set(h.ns, []sysctl{parameter(name)})
+	}
+	var value string
+	err = h.ns.Do(func() (err error) {
+		value, err = readSysctl(parameter(name).name)
+		return err
+	})
+	if err != nil || value != "0" {
+		return nil, err
+	}
+	return []Finding{{Broken: true, Cuts: PodsToOutside | LANToServices, Text: fmt.Sprintf(
+		"forwarding is off for link %s, so pods get no answers from the outside; run: sysctl %s=1", name,
+		parameter(name).name)}}, nil
+}

@@ -1,0 +1,47 @@
+//go:build linux
+
+package nodes
+
+import (
+	"encoding/binary"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/nfnl"
+)
+
+// clampMSS lowers the segment size that the cluster's TCP connections announce to what their routes carry, in both
+// directions. Pods have an MTU of 1500, and an uplink with a smaller one may drop longer packets without an ICMP error.
+// The kernel reads the MTU for each connection, so the rules need no update when the uplink changes.
+func (b border) clampMSS(t table) {
+	const flagsOffset, syn, mssOption = 13, 0x02, 2
+	number := func(kind uint16, v uint32) []byte { return attribute(kind, binary.BigEndian.AppendUint32(nil, v)) }
+	const sourceRegister = 7 // NFTA_EXTHDR_SREG
+	load := append(number(unix.NFTA_RT_DREG, uint32(nfnl.R(0))), number(unix.NFTA_RT_KEY, unix.NFT_RT_TCPMSS)...)
+	store := attribute(unix.NFTA_EXTHDR_TYPE, []byte{mssOption})
+	store = append(store, number(unix.NFTA_EXTHDR_OFFSET, 2)...)
+	store = append(store, number(unix.NFTA_EXTHDR_LEN, 2)...)
+	store = append(store, number(unix.NFTA_EXTHDR_OP, unix.NFT_EXTHDR_OP_TCPOPT)...)
+	store = append(store, number(sourceRegister, uint32(nfnl.R(0)))...)
+	// As nft does, swap the bytes: the kernel loads the size in the machine's order.
+	swap := append(number(unix.NFTA_BYTEORDER_SREG, uint32(nfnl.R(0))),
+		number(unix.NFTA_BYTEORDER_DREG, uint32(nfnl.R(0)))...)
+	swap = append(swap, number(unix.NFTA_BYTEORDER_OP, unix.NFT_BYTEORDER_HTON)...)
+	swap = append(swap, number(unix.NFTA_BYTEORDER_LEN, 2)...)
+	swap = append(swap, number(unix.NFTA_BYTEORDER_SIZE, 2)...)
+	clamp := exprs{
+		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
+		nfnl.Payload(nfnl.TransportHeader, flagsOffset, 1, nfnl.R(0)),
+		nfnl.Bitwise(nfnl.R(0), nfnl.R(0), []byte{syn}, []byte{0}), nfnl.Cmp(nfnl.NotEqual, nfnl.R(0), []byte{0}),
+		{Name: "rt", Data: load}, {Name: "byteorder", Data: swap}, {Name: "exthdr", Data: store},
+	}
+	var rules []exprs
+	for _, end := range []nfnl.MetaKey{nfnl.MetaIIFName, nfnl.MetaOIFName} {
+		ours := throughLink(end, nfnl.Equal, b.link)
+		if b.onHost != nil {
+			ours = throughLinks(end, podLinkPrefix)
+		}
+		rules = append(rules, all(ours, clamp))
+	}
+	t.chain("mss", "filter", nfnl.Forward, nfnl.PriorityMangle, rules...)
+}
