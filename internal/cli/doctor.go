@@ -46,6 +46,9 @@ func doctorCommand(o *options) *cobra.Command {
 		if unreadable {
 			found = withoutSettings(found, inst, want.AsRoot)
 		}
+		if want.Running {
+			found = append(found, doctor.Observed(c.Context(), inst.ControlSocket())...)
+		}
 		if err := printFindings(c.OutOrStdout(), found, output); err != nil {
 			return err
 		}

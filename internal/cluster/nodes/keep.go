@@ -32,6 +32,8 @@ func (n *Network) steps() []step {
 		{"the policy rules of the host", policyChanged, repairs(n.host.repairPolicy)},
 		{"the ranges of the cluster", routing | policyChanged, n.Overlaps},
 		{"forwarding", ticked | linksChanged, n.host.repairForwarding},
+		{"the firewall", rulesetChanged, n.host.firewall().findBlocking},
+		{"the ways to the nodes", ticked, n.probe},
 	}
 }
 
@@ -64,7 +66,7 @@ const (
 	// debounce lets a program finish a series of changes before the steps run.
 	debounce = 100 * time.Millisecond
 	// maxRest limits the pause after a slow pass.
-	maxRest = 5 * time.Second
+	maxRest = time.Second
 )
 
 // keeper is the state of Keep.
@@ -72,6 +74,7 @@ type keeper struct {
 	mu         sync.Mutex // held during a pass
 	results    []stepResult
 	generation uint32 // of the host's ruleset before the last pass
+	prober     prober
 
 	findingsMu sync.Mutex
 	findings   []Finding
@@ -100,7 +103,7 @@ func (n *Network) Keep(ctx context.Context, report func([]Finding)) error {
 			report(now)
 			reported = now
 		}
-		// A pass over a huge routing table or firewall is slow. The rest keeps it to a tenth of the time.
+		// A pass over a huge routing table or firewall is slow. The rest keeps events from repeating it at once.
 		sleep(ctx, min(9*time.Since(began), maxRest))
 		select {
 		case <-ctx.Done():

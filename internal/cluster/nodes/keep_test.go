@@ -70,7 +70,7 @@ func TestKeepRepairsTheWayOut(t *testing.T) {
 
 func TestRightRulesAreLeftAlone(t *testing.T) {
 	w := netnstest.New(t)
-	netnstest.Run(t, w.Host, "iptables", "-P", "FORWARD", "DROP")
+	netnstest.Run(t, w.Host, "sh", "-ec", "iptables -P FORWARD DROP; iptables -P INPUT DROP")
 	n := up(t, config(t, w, 1))
 	n.reconcile(t.Context(), allChanged)
 	netnstest.Run(t, w.Host, "sh", "-c", "iptables-save -t filter | iptables-restore")
@@ -126,6 +126,28 @@ func TestSegmentsFitAnUplinkThatShrinks(t *testing.T) {
 					t.Errorf("%s sends segments of %d bytes: %v", c.LocalAddr(), size, err)
 				}
 			}
+		})
+	}
+}
+
+func TestAChainThatIsNotOursIsNamedUntilItsCureIsRun(t *testing.T) {
+	for hook, way := range map[string]Way{"forward": PodsToOutside, "input": PodsToHost} {
+		t.Run(hook, func(t *testing.T) {
+			t.Parallel()
+			w := netnstest.New(t)
+			n := up(t, config(t, w, 1))
+			netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443")
+			keep(t, n)
+			netnstest.Run(t, w.Host, "nft", "add table inet mine; add chain inet mine wall { type filter hook "+hook+
+				" priority 0; policy drop; ct state established,related accept; iifname eth9 accept; }")
+			await(t, "a finding", func() bool { return len(n.Findings()) > 0 })
+			f := n.Findings()[0]
+			if !f.Broken || f.Cuts&way == 0 || !strings.Contains(f.Text, "chain wall of the nftables table inet mine") {
+				t.Fatalf("got %+v", f)
+			}
+			_, cure, _ := strings.Cut(f.Text, "run: ")
+			netnstest.Run(t, w.Host, "sh", "-ec", cure)
+			await(t, "no finding", func() bool { return len(n.Findings()) == 0 })
 		})
 	}
 }

@@ -60,6 +60,7 @@ func (c control) explanation(ctx context.Context, q explain.Query) (explain.Resu
 		w.Unrouted = append(settings.ServiceCIDRs(), settings.PodCIDRs()...)
 	}
 	r, err := explain.Explain(w, q)
+	c.applyFindings(&r)
 	return r, errors.Join(pods.Err(), err)
 }
 

@@ -31,6 +31,12 @@ func (c *Conn) Chains(f Family, table string) ([]Chain, error) {
 		wrap(err, "list chains of table %s", table)
 }
 
+// AllChains lists the chains of all tables of a family.
+func (c *Conn) AllChains(f Family) ([]Chain, error) {
+	all, err := list(c, unix.NFT_MSG_GETCHAIN, f, nil, DecodeChain)
+	return all, wrap(err, "list chains of family %s", f)
+}
+
 // Rules lists the rules of a chain in order. If chain is empty, it lists those of all chains in the table.
 func (c *Conn) Rules(f Family, table, chain string) ([]Rule, error) {
 	out, err := list(c, unix.NFT_MSG_GETRULE, f, names(table, chain), DecodeRule)

@@ -1,0 +1,40 @@
+//go:build linux
+
+package doctor
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"net/url"
+	"time"
+
+	"minato/internal/sys/controlsocket"
+)
+
+// Observed returns what the instance behind a control socket has observed on the host and cannot repair.
+func Observed(ctx context.Context, socket string) (all []Finding) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	var answer bytes.Buffer
+	var status struct {
+		Problems, Warnings []struct{ Part, Error string }
+	}
+	_, err := controlsocket.NewClient(socket).Get(ctx, "/status", url.Values{"output": {"json"}}, &answer)
+	if err == nil {
+		err = json.Unmarshal(answer.Bytes(), &status)
+	}
+	if err != nil {
+		return []Finding{{Check: "host", Level: Warn, Found: "cannot be checked: " + err.Error(), Do: "see minato status"}}
+	}
+	for i, p := range append(status.Problems, status.Warnings...) {
+		f := Finding{Check: "host", Level: Warn, Found: p.Error, Do: "change that, and see minato status"}
+		if i < len(status.Problems) {
+			f.Level = Fail
+		}
+		if p.Part == "host" {
+			all = append(all, f)
+		}
+	}
+	return all
+}
