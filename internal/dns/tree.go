@@ -187,6 +187,15 @@ func (e *edit) delete(name string) {
 		s.remove(i)
 		e.t.names--
 	}
+	if s.n > 0 {
+		return
+	}
+	// Empty shards are small, but each would keep a whole page of the heap.
+	b := &e.t.branches[h>>(64-rootBits)]
+	(*b).shards[h>>(64-rootBits-branchBits)%fanOut] = nil
+	if (*b).shards == [fanOut]*shard{} {
+		*b = nil
+	}
 }
 
 // find looks at the state of the edit.
