@@ -164,6 +164,7 @@ func (u *up) start() error {
 	if err != nil {
 		return err
 	}
+	u.Run("free memory", heap.ReturnWhenIdle)
 	if err := u.writeKubeconfig(); err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 // Package heap decides how far a program's heap may grow. docs/decisions/0003-memory.md has the figures behind it.
 //
-// It measures nothing, and leaves alone what GOGC and GOMEMLIMIT say.
+// It leaves alone what GOGC and GOMEMLIMIT say.
 package heap
 
 import "runtime/debug"
