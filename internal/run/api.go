@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"time"
 
 	"minato/internal/cluster/apiserver"
 	"minato/internal/cluster/kubeconfig"
@@ -32,7 +33,10 @@ func (u *up) startAPI() error {
 	}
 	u.api.Store(api)
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
-	return api.Ready(u.Context())
+	const limit = 5 * time.Minute
+	ctx, cancel := context.WithTimeoutCause(u.Context(), limit, fmt.Errorf("gave up after %v", limit))
+	defer cancel()
+	return api.Ready(ctx)
 }
 
 // chooseAPIPort opens the API's port on loopback. It comes before the network, whose filter contains the port. If the

@@ -2,6 +2,7 @@ package run
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -196,10 +197,10 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	if err != nil {
 		return err
 	}
-	serving, err := api.KubeletServing(n.Name, n.Addrs...)
-	if err != nil {
+	if _, err := api.KubeletServing(n.Name, n.Addrs...); err != nil {
 		return err
 	}
+	serving := func() *tls.Certificate { return api.RenewedKubeletServing(n.Name) }
 	runtime, images, err := u.containerd.CRI(u.Context())
 	if err != nil {
 		return err

@@ -168,5 +168,9 @@ func (u *up) start() error {
 	if err := u.writeKubeconfig(); err != nil {
 		return err
 	}
+	if warning, _ := u.api.Load().CheckCertificates(); warning != "" {
+		u.Say("  warning: %s", warning)
+	}
+	u.Run("certificates", u.followCertificates)
 	return u.succeed()
 }

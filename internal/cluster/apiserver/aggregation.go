@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,8 +26,6 @@ import (
 	"k8s.io/kubernetes/pkg/controlplane/controller/clusterauthenticationtrust"
 	"k8s.io/kubernetes/pkg/controlplane/controller/crdregistration"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
-
-	"minato/internal/cluster/apiserver/pki"
 )
 
 // proxyUser is the name of the certificate with which the API forwards requests to aggregated APIs.
@@ -41,8 +38,7 @@ type aggregation struct {
 	server *Server
 	crds   crdinformers.CustomResourceDefinitionInformer
 	config genericapiserver.Config
-	pki    *pki.Authority // see trust
-	own    http.Handler   // everything that this process serves itself
+	own    http.Handler // everything that this process serves itself
 	remote atomic.Pointer[apiserver.APIAggregator]
 }
 
@@ -73,9 +69,6 @@ func (a *aggregation) controllers(ctx context.Context) (run func(), err error) {
 	available, err := local.New(services, client.ApiregistrationV1(), availability.New())
 	if err != nil {
 		return nil, fmt.Errorf("watch APIServices: %w", err)
-	}
-	if a.pki, err = pki.Open(filepath.Join(a.server.cfg.Dir, "pki", "front-proxy")); err != nil {
-		return nil, err
 	}
 	trust, err := a.trust()
 	if err != nil {
@@ -135,7 +128,7 @@ func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("use the certificate authority: %w", err)
 	}
-	proxies, err := dynamiccertificates.NewStaticCAContent("proxies", a.pki.CertPEM())
+	proxies, err := dynamiccertificates.NewStaticCAContent("proxies", a.server.proxyPKI.CertPEM())
 	if err != nil {
 		return nil, fmt.Errorf("use the certificate authority of proxies: %w", err)
 	}
@@ -152,7 +145,7 @@ func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
 
 // aggregate builds upstream's aggregator in front of this process's own API.
 func (a *aggregation) aggregate(ctx context.Context) error {
-	pair, err := a.pki.Client("client", proxyUser)
+	pair, err := a.server.proxyPKI.Client("client", proxyUser)
 	if err != nil {
 		return err
 	}

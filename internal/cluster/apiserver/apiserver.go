@@ -27,7 +27,7 @@ import (
 	"minato/internal/cluster/apiserver/store"
 )
 
-// Config configures the API. All fields must be set.
+// Config configures the API. All fields but CertificateLifetime must be set.
 type Config struct {
 	// Dir is the state folder of the instance. It contains the folders etcd and pki.
 	Dir string
@@ -48,6 +48,8 @@ type Config struct {
 	// Dial connects to kubelets, pods and Services. It is called concurrently.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	Log  *slog.Logger
+	// CertificateLifetime is how long new certificates last; zero means two years.
+	CertificateLifetime time.Duration
 }
 
 // PortRange is a range of ports that includes First and Last.
@@ -113,7 +115,14 @@ func (s *Server) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.Credentials = &Credentials{pki: authority}
+	proxies, err := pki.Open(filepath.Join(s.cfg.Dir, "pki", "front-proxy"))
+	if err != nil {
+		return err
+	}
+	if lifetime := s.cfg.CertificateLifetime; lifetime != 0 {
+		authority.Lifetime, proxies.Lifetime = lifetime, lifetime
+	}
+	s.Credentials = &Credentials{pki: authority, proxyPKI: proxies, serving: &servingCertificate{pki: authority}}
 	if s.store, err = store.Start(ctx, store.Config{Dir: filepath.Join(s.cfg.Dir, "etcd"), Log: s.cfg.Log}); err != nil {
 		return err
 	}
@@ -151,6 +160,7 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 		}
 	})
 	s.running.Go(s.aggregate)
+	s.running.Go(func() { s.renew(ctx) })
 	s.running.Go(func() { s.services.keep(ctx, s.informers.Core().V1().Services().Informer()) })
 	go func() {
 		select {

@@ -84,19 +84,14 @@ func (s *Server) secure(cfg *genericapiserver.Config) error {
 		"kubernetes.default.svc." + s.cfg.ClusterDomain}
 	addrs := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback(), s.cfg.Advertise.Addr(),
 		firstAddr(s.cfg.ServiceCIDRs[0])}
-	pair, err := s.pki.Server("apiserver", names, addrs)
-	if err != nil {
+	if _, err := s.pki.Server(s.serving.Name(), names, addrs); err != nil {
 		return err
-	}
-	cert, err := dynamiccertificates.NewStaticCertKeyContent("serving", pair.CertPEM, pair.KeyPEM)
-	if err != nil {
-		return fmt.Errorf("use the serving certificate: %w", err)
 	}
 	ca, err := dynamiccertificates.NewStaticCAContent("clients", s.pki.CertPEM())
 	if err != nil {
 		return fmt.Errorf("use the certificate authority: %w", err)
 	}
-	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: cert, ClientCA: ca}
+	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: s.serving, ClientCA: ca}
 	s.loopback = &rest.Config{
 		Host: "https://" + s.cfg.Listeners[0].Addr().String(), QPS: -1, UserAgent: "minato",
 		BearerToken:     uuid.NewString(), // valid only in this process and until it ends
@@ -182,6 +177,7 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 	c := core{
 		options: cfg.RESTOptionsGetter, cfg: s.cfg, client: s.client, informers: s.informers,
 		authz: cfg.Authorization.Authorizer, tokens: tokens, kubelet: kubelet, transport: dialTransport(s.cfg.Dial),
+		kubelets: s.kubeletConnections(s.cfg.Dial),
 	}
 	resources, err := c.build(ctx)
 	if err != nil {

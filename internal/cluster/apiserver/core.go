@@ -52,6 +52,7 @@ type core struct {
 	authz     authorizer.Authorizer
 	tokens    tokens
 	kubelet   kubeletclient.KubeletClientConfig
+	kubelets  kubeletConnections
 	transport http.RoundTripper // to pods and Services
 
 	resources  map[string]rest.Storage
@@ -65,7 +66,9 @@ func (c *core) build(ctx context.Context) (map[string]rest.Storage, error) {
 		return nil, err
 	}
 	c.resources["nodes"], c.resources["nodes/status"], c.resources["nodes/proxy"] = node.Node, node.Status, node.Proxy
-	pod, err := podstore.NewStorage(c.options, node.KubeletConnectionInfo, c.transport, c.client.PolicyV1(), c.authz)
+	c.kubelets.ConnectionInfoGetter = node.KubeletConnectionInfo
+	node.Proxy.Connection = c.kubelets
+	pod, err := podstore.NewStorage(c.options, c.kubelets, c.transport, c.client.PolicyV1(), c.authz)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"time"
 
@@ -29,6 +30,8 @@ const (
 // for concurrent use.
 type Credentials struct {
 	pki      *pki.Authority
+	proxyPKI *pki.Authority // see aggregation.trust
+	serving  *servingCertificate
 	loopback *rest.Config // has all permissions; valid only in this process and until it ends
 }
 
@@ -50,13 +53,15 @@ func (c *Credentials) NodeConfig(node string) (*rest.Config, error) {
 }
 
 func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.Config, error) {
-	pair, err := c.pki.Client("client-"+name, user, groups...)
-	if err != nil {
+	if _, err := c.pki.Client("client-"+name, user, groups...); err != nil {
 		return nil, err
 	}
 	cfg := rest.CopyConfig(c.loopback)
 	cfg.BearerToken, cfg.UserAgent = "", user
-	cfg.CertData, cfg.KeyData = pair.CertPEM, pair.KeyPEM
+	cfg.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
+		dial, _ := utilnet.DialerFor(base) // base is client-go's own transport, with the dialer that the caller has set
+		return &renewingTransport{pki: c.pki, name: "client-" + name, dial: dial, tls: verifying(c.pki.Pool(), "localhost")}
+	}
 	return cfg, nil
 }
 
@@ -79,6 +84,18 @@ func (c *Credentials) Kubeconfig(name, address string) ([]byte, error) {
 		return nil, fmt.Errorf("write a kubeconfig: %w", err)
 	}
 	return data, nil
+}
+
+// Admin returns the newest certificate and key of the administrator. Call Kubeconfig first.
+func (c *Credentials) Admin() (certPEM, keyPEM []byte) {
+	pair, _ := c.pki.Current("client-admin")
+	return pair.CertPEM, pair.KeyPEM
+}
+
+// RenewedKubeletServing returns the newest version of the certificate that KubeletServing has returned.
+func (c *Credentials) RenewedKubeletServing(node string) *tls.Certificate {
+	_, cert := c.pki.Current("kubelet-" + node)
+	return cert
 }
 
 // KubeletServing returns the serving certificate of a node's kubelet, for the node's name and addresses.

@@ -10,17 +10,21 @@ import (
 // Ready waits until /readyz succeeds and the system's Services exist. If ctx ends before, the error names what is
 // missing.
 func (s *Server) Ready(ctx context.Context) error {
+	var waiting []string
 	for {
-		waiting := s.Waiting(ctx)
-		if len(waiting) == 0 {
+		now := s.Waiting(ctx)
+		if len(now) == 0 {
 			return nil
+		}
+		if ctx.Err() == nil || waiting == nil { // the end of ctx would hide the last cause
+			waiting = now
 		}
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-s.done:
 			return fmt.Errorf("the API ended before it was ready: %w", s.err)
 		case <-ctx.Done():
-			return fmt.Errorf("the API waits for %s: %w", strings.Join(waiting, ", "), ctx.Err())
+			return fmt.Errorf("the API waits for %s: %w", strings.Join(waiting, ", "), context.Cause(ctx))
 		}
 	}
 }
@@ -33,7 +37,7 @@ func (s *Server) Waiting(ctx context.Context) []string {
 		if failed := failedChecks(string(body)); len(failed) > 0 {
 			return failed
 		}
-		return []string{"its listeners"}
+		return []string{fmt.Sprintf("its listeners (%v)", err)}
 	}
 	select {
 	case <-s.services.exist:

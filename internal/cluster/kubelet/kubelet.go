@@ -79,8 +79,8 @@ type Config struct {
 	ClusterDomain  string
 	HostResolvConf string // optional: /etc/resolv.conf
 
-	Serving  tls.Certificate // for the node's address and name
-	ClientCA *x509.CertPool  // of client certificates; those of system:masters may do everything here
+	Serving  func() *tls.Certificate // for the node's address and name
+	ClientCA *x509.CertPool          // of client certificates; those of system:masters may do everything here
 
 	Volumes    folders.Dir // of persistent volumes; may be all nodes'
 	StateDir   string      // pods' volumes and files, a folder per pod; the node's alone

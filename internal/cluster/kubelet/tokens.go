@@ -16,6 +16,7 @@ import (
 
 const (
 	tokenTimeout = 10 * time.Second
+	tokenLeeway  = time.Minute // the API refuses a token that is further in the future, as after the clock was set back
 	tokenMaxAge  = 24 * time.Hour
 )
 
@@ -41,7 +42,7 @@ func (t *tokens) get(namespace, account string, request *authenticationv1.TokenR
 	old := t.kept[uid][key]
 	t.mu.Unlock()
 	now := time.Now()
-	if old != nil && now.Before(renewal(old)) {
+	if old != nil && now.Before(renewal(old)) && !now.Before(issuedAt(old).Add(-tokenLeeway)) {
 		return old, nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tokenTimeout)
@@ -63,12 +64,16 @@ func (t *tokens) get(namespace, account string, request *authenticationv1.TokenR
 }
 
 func renewal(token *authenticationv1.TokenRequest) time.Time {
+	issued := issuedAt(token)
+	return issued.Add(min(token.Status.ExpirationTimestamp.Sub(issued)/10*8, tokenMaxAge))
+}
+
+func issuedAt(token *authenticationv1.TokenRequest) time.Time {
 	life := tokenMaxAge
 	if seconds := token.Spec.ExpirationSeconds; seconds != nil {
 		life = time.Duration(*seconds) * time.Second
 	}
-	issued := token.Status.ExpirationTimestamp.Add(-life)
-	return issued.Add(min(life*8/10, tokenMaxAge))
+	return token.Status.ExpirationTimestamp.Add(-life)
 }
 
 // forget drops a pod's tokens.

@@ -108,7 +108,7 @@ func newWorld(t *testing.T, ns netns.NS, objects ...apiruntime.Object) *world {
 		Runtime: cri, Images: images, Exits: daemon.Exits,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, ClusterDomain: "cluster.local",
 		HostResolvConf: resolvConf(t),
-		Serving:        serving, ClientCA: w.roots,
+		Serving:        func() *tls.Certificate { return &serving }, ClientCA: w.roots,
 		StateDir: filepath.Join(dir, "state"), PodLogsDir: filepath.Join(dir, "logs"), CgroupRoot: w.Config.CgroupRoot,
 		Log: w.Log,
 	}

@@ -11,11 +11,15 @@ import (
 // patience is how long a step may take before the user is told about it.
 const patience = time.Second
 
+// stepLimit ends a step that hangs. Waits that know their cause have shorter limits of their own.
+const stepLimit = 15 * time.Minute
+
 // Progress writes lines of text. Its methods are safe for concurrent use.
 type Progress struct {
 	mu    sync.Mutex
 	w     io.Writer
 	start time.Time
+	limit time.Duration // of a step
 }
 
 // To makes a Progress that writes to w; nil: it writes nothing.
@@ -23,7 +27,7 @@ func To(w io.Writer) *Progress {
 	if w == nil {
 		w = io.Discard
 	}
-	return &Progress{w: w, start: time.Now()}
+	return &Progress{w: w, start: time.Now(), limit: stepLimit}
 }
 
 // Say writes a line.
@@ -33,11 +37,19 @@ func (p *Progress) Say(format string, a ...any) {
 	fmt.Fprintf(p.w, format+"\n", a...) // the command continues if nobody reads this any more
 }
 
-// Step runs f, and says how long it took. If f takes long, it says so earlier.
+// Step runs f, and says how long it took. If f takes long, it says so earlier. If f hangs, Step returns an
+// error and leaves f running, so the caller must end the command.
 func (p *Progress) Step(name string, f func() error) error {
 	start := time.Now()
 	slow := time.AfterFunc(patience, func() { p.Say("  waiting for %s ...", name) })
-	err := f()
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	var err error
+	select {
+	case err = <-done:
+	case <-time.After(p.limit):
+		err = fmt.Errorf("gave up waiting for %s after %v", name, p.limit)
+	}
 	slow.Stop()
 	if err == nil {
 		p.Say("  %-28s %s", name, time.Since(start).Round(time.Millisecond))

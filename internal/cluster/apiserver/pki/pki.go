@@ -14,12 +14,14 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/big"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"k8s.io/client-go/util/keyutil"
@@ -27,7 +29,7 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// Lifetimes of certificates. Expiring ones are renewed only when an instance starts.
+// Lifetimes of certificates.
 const (
 	caLifetime   = 10 * 365 * 24 * time.Hour
 	leafLifetime = 2 * 365 * 24 * time.Hour
@@ -35,10 +37,14 @@ const (
 
 // Authority issues certificates and keeps them in its folder. Concurrent calls must use different certificate names.
 type Authority struct {
-	dir  string
-	cert *x509.Certificate
-	pem  []byte
-	key  crypto.Signer
+	Lifetime time.Duration // of new certificates; set it before the first one
+
+	issued sync.Map // by name, of type issued
+	now    func() time.Time
+	dir    string
+	cert   *x509.Certificate
+	pem    []byte
+	key    crypto.Signer
 }
 
 // Pair is a certificate with its key, in memory and together in one PEM file.
@@ -56,20 +62,20 @@ func (p Pair) TLS() (tls.Certificate, error) {
 	return c, nil
 }
 
-// Open reads the authority in dir. It creates a new one if there is none or if the old one is in its last year. A new
-// authority invalidates all certificates of the old one.
+// Open reads the authority in dir. It creates one only if the folder has no certificates, because a new authority
+// locks out all clients of the old one.
 func Open(dir string) (*Authority, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the certificates' folder: %w", err)
 	}
-	a := &Authority{dir: dir}
+	a := &Authority{dir: dir, Lifetime: leafLifetime, now: time.Now}
 	p, cert, key, err := a.read("ca")
-	if err == nil && time.Until(cert.NotAfter) > caLifetime/10 {
+	if err == nil {
 		a.cert, a.key, a.pem = cert, key, p.CertPEM
-		return a, nil
+		return a, a.valid()
 	}
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("read the certificate authority: %w", err)
+	if others, _ := fs.Glob(os.DirFS(dir), "*.pem"); len(others) > 0 || !errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("read the certificate authority: %w; put a copy of the file back, or %s", err, a.cure())
 	}
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -125,13 +131,26 @@ func (a *Authority) Client(name, user string, groups ...string) (Pair, error) {
 	})
 }
 
-// keep returns the stored pair if it still matches t, and otherwise issues a new one.
+// keep returns a valid pair that matches t, and remembers it for Renew and Current.
 func (a *Authority) keep(name string, t *x509.Certificate) (Pair, error) {
+	p, err := a.readOrIssue(name, new(*t))
+	if err != nil {
+		return p, err
+	}
+	c, err := p.TLS()
+	if err == nil {
+		a.issued.Store(name, issued{t, p, &c})
+	}
+	return p, err
+}
+
+// readOrIssue returns the stored pair if it still matches t, and otherwise issues a new one.
+func (a *Authority) readOrIssue(name string, t *x509.Certificate) (Pair, error) {
 	p, old, _, err := a.read(name)
 	if err == nil && a.good(old, t) {
 		return p, nil
 	}
-	t.NotAfter = time.Now().Add(leafLifetime)
+	t.NotAfter = a.now().Add(a.Lifetime)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return Pair{}, fmt.Errorf("make the key %s: %w", name, err)
@@ -140,7 +159,7 @@ func (a *Authority) keep(name string, t *x509.Certificate) (Pair, error) {
 }
 
 func (a *Authority) good(old, want *x509.Certificate) bool {
-	if old.CheckSignatureFrom(a.cert) != nil || time.Until(old.NotAfter) < leafLifetime/2 {
+	if old.CheckSignatureFrom(a.cert) != nil || a.due(old) {
 		return false
 	}
 	return old.Subject.CommonName == want.Subject.CommonName &&
@@ -155,7 +174,7 @@ func (a *Authority) issue(name string, t *x509.Certificate, key *ecdsa.PrivateKe
 		return Pair{}, fmt.Errorf("choose a serial number: %w", err)
 	}
 	t.SerialNumber = serial
-	t.NotBefore = time.Now().Add(-time.Hour) // the clock of a virtual machine may be behind
+	t.NotBefore = time.Unix(0, 0) // a board without a battery starts in the past
 	parent, signer := a.cert, a.key
 	if t.IsCA {
 		parent, signer = t, key

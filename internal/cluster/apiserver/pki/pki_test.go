@@ -64,7 +64,7 @@ func TestCertificateIsIssuedAnewForOtherNames(t *testing.T) {
 func TestCertificateOfAnotherAuthorityIsReplaced(t *testing.T) {
 	dir := t.TempDir()
 	before := server(t, open(t, dir), "localhost")
-	if err := os.Remove(filepath.Join(dir, "ca.pem")); err != nil {
+	if err := os.Rename(open(t, t.TempDir()).File(), filepath.Join(dir, "ca.pem")); err != nil {
 		t.Fatal(err)
 	}
 	if after := server(t, open(t, dir), "localhost"); bytes.Equal(before.CertPEM, after.CertPEM) {
@@ -114,5 +114,23 @@ func TestSpoiledAuthorityIsNotReplaced(t *testing.T) {
 	}
 	if _, err := Open(dir); err == nil {
 		t.Error("a new authority silently took the place of one that could not be read")
+	}
+}
+
+func TestRenewFollowsTheClock(t *testing.T) {
+	const year = leafLifetime / 2
+	a := open(t, t.TempDir())
+	server(t, a, "localhost")
+	for _, tt := range []struct {
+		jump                    time.Duration
+		renewed, warned, broken bool
+	}{{-40 * year, false, false, false}, {3 * year, true, false, false}, {9*year + year/2, true, true, false},
+		{11 * year, false, false, true}, {0, false, false, false}} {
+		a.now = func() time.Time { return time.Now().Add(tt.jump) }
+		renewed, _ := a.Renew()
+		warning, err := a.Check()
+		if renewed != tt.renewed || (warning != "") != tt.warned || (err != nil) != tt.broken {
+			t.Errorf("%+v: renewed %t, warning %q, error %v", tt, renewed, warning, err)
+		}
 	}
 }

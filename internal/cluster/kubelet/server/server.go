@@ -60,7 +60,7 @@ type Server struct {
 var errNotFound = errors.New("not found")
 
 // Serve answers requests on listener until ctx ends. Then it closes the listener and ends open streams.
-func (s Server) Serve(ctx context.Context, listener net.Listener, certificate tls.Certificate,
+func (s Server) Serve(ctx context.Context, listener net.Listener, certificate func() *tls.Certificate,
 	clients *x509.CertPool) error {
 	base, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
@@ -70,7 +70,8 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate tl
 		ReadHeaderTimeout: 30 * time.Second,
 		BaseContext:       func(net.Listener) context.Context { return base },
 		TLSConfig: &tls.Config{
-			Certificates: []tls.Certificate{certificate}, ClientCAs: clients, ClientAuth: tls.VerifyClientCertIfGiven,
+			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return certificate(), nil },
+			ClientCAs:      clients, ClientAuth: tls.VerifyClientCertIfGiven,
 			MinVersion: tls.VersionTLS12,
 			NextProtos: []string{"http/1.1"}, // SPDY and WebSocket take over the connection; HTTP/2 does not allow that
 		},

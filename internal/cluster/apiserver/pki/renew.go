@@ -1,0 +1,79 @@
+package pki
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// issued is a certificate that Renew keeps valid.
+type issued struct {
+	template *x509.Certificate
+	pair     Pair
+	tls      *tls.Certificate
+}
+
+// Current returns the newest certificate of a name that was passed to Server or Client. The pointer changes with every
+// renewal.
+func (a *Authority) Current(name string) (Pair, *tls.Certificate) {
+	v, _ := a.issued.Load(name)
+	return v.(issued).pair, v.(issued).tls
+}
+
+// Renew issues the certificates again that are not yet valid or in the second half of their lifetime. It goes by the
+// wall clock, which may have jumped, and is cheap if nothing is due.
+func (a *Authority) Renew() (renewed bool, err error) {
+	if err := a.valid(); err != nil {
+		return false, err
+	}
+	for name, v := range a.issued.Range {
+		if old := v.(issued); a.due(old.tls.Leaf) {
+			_, failed := a.keep(name.(string), old.template)
+			renewed, err = renewed || failed == nil, errors.Join(err, failed)
+		}
+	}
+	return renewed, err
+}
+
+func (a *Authority) due(c *x509.Certificate) bool {
+	return a.now().Before(c.NotBefore) || c.NotAfter.Sub(a.now()) < a.Lifetime/2
+}
+
+// Check returns an error if the authority or one of its certificates is unusable now, and a warning during the last
+// year of the authority.
+func (a *Authority) Check() (warning string, err error) {
+	if err := a.valid(); err != nil {
+		return "", err
+	}
+	for _, v := range a.issued.Range {
+		if c := v.(issued); a.now().Before(c.tls.Leaf.NotBefore) || a.now().After(c.tls.Leaf.NotAfter) {
+			return "", fmt.Errorf("%s is not valid now, and is not renewed yet; check that its folder can be written",
+				c.pair.File)
+		}
+	}
+	if a.cert.NotAfter.Sub(a.now()) < caLifetime/10 {
+		warning = fmt.Sprintf("the certificate authority expires on %s; %s", date(a.cert.NotAfter), a.cure())
+	}
+	return warning, nil
+}
+
+func (a *Authority) valid() error {
+	switch now := a.now(); {
+	case now.Before(a.cert.NotBefore):
+		return fmt.Errorf("the certificate authority is not valid before %s; if today is not %s, set the clock; "+
+			"otherwise, %s", date(a.cert.NotBefore), date(now), a.cure())
+	case now.After(a.cert.NotAfter):
+		return fmt.Errorf("the certificate authority expired on %s; if today is not %s, set the clock; otherwise, %s",
+			date(a.cert.NotAfter), date(now), a.cure())
+	}
+	return nil
+}
+
+func (a *Authority) cure() string {
+	return fmt.Sprintf("to create a new authority, stop the cluster, run `sudo find %s -name '*.pem' -delete`, and start "+
+		"it again (all objects stay, but copies of the kubeconfig stop working)", a.dir)
+}
+
+func date(t time.Time) string { return t.UTC().Format(time.DateOnly) }

@@ -1,0 +1,45 @@
+package run
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"minato/internal/apply/status"
+	"minato/internal/cluster/kubeconfig"
+)
+
+// followCertificates puts renewed certificates into the kubeconfigs, and tells the board about unusable ones.
+func (u *up) followCertificates(ctx context.Context) error {
+	api := u.api.Load()
+	var written []byte
+	for {
+		var found []status.Finding
+		pause := time.Second
+		if warning, err := api.CheckCertificates(); err != nil {
+			found = append(found, status.Finding{Part: "certificates", Text: err.Error(), Broken: true})
+		} else if warning != "" {
+			found = append(found, status.Finding{Part: "certificates", Text: warning})
+		}
+		if cert, key := api.Admin(); !bytes.Equal(cert, written) {
+			err := kubeconfig.Refresh(u.inst.Kubeconfig(), u.inst.KubeContext(), cert, key)
+			if u.cfg.Kubeconfig != "" {
+				err = errors.Join(err, kubeconfig.Refresh(u.cfg.Kubeconfig, u.inst.KubeContext(), cert, key))
+			}
+			if err == nil {
+				written = cert
+			} else {
+				pause = 10 * time.Second
+				found = append(found, status.Finding{Part: "certificates", Broken: true,
+					Text: "a kubeconfig lacks the renewed certificate: " + err.Error()})
+			}
+		}
+		u.board.Observe("certificates", found...)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(pause):
+		}
+	}
+}
