@@ -58,7 +58,7 @@ func (u *up) startCluster() error {
 	}
 	u.Run("controllers", func(ctx context.Context) error {
 		return controllers.Run(ctx, controllers.Config{API: api.Privileged(), Informers: api.Informers(), RootCA: api.CA(),
-			SigningCA: api.CAFile(), Volumes: folders.Dir(u.inst.VolumesDir())})
+			SigningCA: api.CAFile(), Tokens: api.SecretTokens(), Volumes: folders.Dir(u.inst.VolumesDir())})
 	})
 	schedulerConfig, err := api.SchedulerConfig()
 	if err != nil {

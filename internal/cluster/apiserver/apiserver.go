@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	"minato/internal/cluster/apiserver/kubeversion"
 	"minato/internal/cluster/apiserver/metrics"
@@ -73,6 +74,8 @@ type Server struct {
 	newPolicy bool            // the stored policy is that of another release
 	services  *systemServices
 	aggregate func() // runs the controllers of aggregated APIs
+
+	secretTokens serviceaccount.TokenGenerator
 
 	cancel  context.CancelCauseFunc
 	running sync.WaitGroup // the API and all goroutines that use it

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apiserver/pkg/authentication/request/union"
 	"k8s.io/apiserver/pkg/authentication/request/websocket"
 	"k8s.io/apiserver/pkg/authentication/request/x509"
+	tokenunion "k8s.io/apiserver/pkg/authentication/token/union"
 	"k8s.io/apiserver/pkg/server/dynamiccertificates"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
@@ -24,6 +25,7 @@ import (
 type tokens struct {
 	issuer    string
 	generator serviceaccount.TokenGenerator
+	inSecrets serviceaccount.TokenGenerator // see secrettokens.go
 	keys      serviceaccount.PublicKeysGetter
 }
 
@@ -31,6 +33,9 @@ func newTokens(clusterDomain string, key *ecdsa.PrivateKey) (tokens, error) {
 	t := tokens{issuer: "https://kubernetes.default.svc." + clusterDomain}
 	var err error
 	if t.generator, err = serviceaccount.JWTTokenGenerator(t.issuer, key); err != nil {
+		return t, fmt.Errorf("prepare ServiceAccount tokens: %w", err)
+	}
+	if t.inSecrets, err = serviceaccount.JWTTokenGenerator(serviceaccount.LegacyIssuer, key); err != nil {
 		return t, fmt.Errorf("prepare ServiceAccount tokens: %w", err)
 	}
 	if t.keys, err = serviceaccount.StaticPublicKeysGetter([]any{key.Public()}); err != nil {
@@ -44,19 +49,23 @@ func (t tokens) audiences() authenticator.Audiences { return authenticator.Audie
 // authenticate identifies users by client certificate or ServiceAccount token. A request with neither comes from
 // system:anonymous. A request with an invalid token is refused.
 func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kubernetes.Interface,
-	inf informers.SharedInformerFactory) authenticator.Request {
+	inf informers.SharedInformerFactory) (authenticator.Request, error) {
 	core := inf.Core().V1()
 	// Do not use an informer for Secrets: nothing else here needs all Secrets in memory, and tokens are seldom bound to
 	// one. With an empty lister, the getter asks the API.
 	secrets := corelisters.NewSecretLister(cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{}))
 	getter := serviceaccountgetter.NewGetterFromClient(client, secrets, core.ServiceAccounts().Lister(),
 		core.Pods().Lister(), core.Nodes().Lister())
-	token := serviceaccount.JWTTokenAuthenticator([]string{t.issuer}, t.keys, t.audiences(),
-		serviceaccount.NewValidator(getter))
+	inSecrets, err := t.authenticateSecrets(getter, client)
+	if err != nil {
+		return nil, err
+	}
+	token := tokenunion.New(serviceaccount.JWTTokenAuthenticator([]string{t.issuer}, t.keys, t.audiences(),
+		serviceaccount.NewValidator(getter)), inSecrets)
 	known := group.NewAuthenticatedGroupAdder(union.New(
 		x509.NewDynamic(ca.VerifyOptions, x509.CommonNameUserConversion),
 		bearertoken.New(token),
 		websocket.NewProtocolAuthenticator(token),
 	))
-	return union.NewFailOnError(known, anonymous.NewAuthenticator(nil))
+	return union.NewFailOnError(known, anonymous.NewAuthenticator(nil)), nil
 }

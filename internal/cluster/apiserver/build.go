@@ -65,7 +65,11 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 	authz, rules := authorize(s.informers)
 	cfg.Authorization.Authorizer = authz
 	cfg.Authentication.APIAudiences = tokens.audiences()
-	cfg.Authentication.Authenticator = authenticate(cfg.SecureServing.ClientCA, tokens, s.client, s.informers)
+	s.secretTokens = tokens.inSecrets
+	cfg.Authentication.Authenticator, err = authenticate(cfg.SecureServing.ClientCA, tokens, s.client, s.informers)
+	if err != nil {
+		return nil, err
+	}
 	if cfg.AdmissionControl, err = s.admit(ctx, authz); err != nil {
 		return nil, err
 	}

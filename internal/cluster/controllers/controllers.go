@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/controller-manager/pkg/informerfactory"
 	"k8s.io/klog/v2"
+	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	"minato/internal/cluster/folders"
 )
@@ -38,6 +39,8 @@ type Config struct {
 	RootCA []byte
 	// SigningCA is a file with the certificate and the key that sign approved CertificateSigningRequests.
 	SigningCA string
+	// Tokens signs the tokens in Secrets of type kubernetes.io/service-account-token.
+	Tokens serviceaccount.TokenGenerator
 	// NodeMonitorPeriod is the interval between two checks of the Nodes' heartbeats; zero means 1 s.
 	NodeMonitorPeriod time.Duration
 	// NodeMonitorGrace is the age of the last heartbeat at which a Node becomes not ready; zero means 8 s. Nodes must

@@ -26,7 +26,7 @@ func start(t *testing.T) (*apiserver.Server, kubernetes.Interface) {
 	s, dir := apiservertest.Start(t, t.TempDir()), t.TempDir()
 	run(t, func(ctx context.Context) error {
 		return controllers.Run(ctx, controllers.Config{API: s.Privileged(), Informers: s.Informers(), RootCA: s.CA(),
-			SigningCA: s.CAFile(), Volumes: folders.Dir(dir), NodeMonitorGrace: 4 * time.Second})
+			SigningCA: s.CAFile(), Tokens: s.SecretTokens(), Volumes: folders.Dir(dir), NodeMonitorGrace: 4 * time.Second})
 	})
 	run(t, func(ctx context.Context) error {
 		cfg, err := s.SchedulerConfig()

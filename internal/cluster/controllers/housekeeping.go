@@ -38,6 +38,10 @@ func (b *builder) housekeeping(ctx context.Context) {
 		core.Namespaces(), b.client, serviceaccount.DefaultServiceAccountsControllerOptions())
 	b.add("serviceaccount", err, func(ctx context.Context) { accounts.Run(ctx, 1) })
 
+	tokens, err := serviceaccount.NewTokensController(klog.FromContext(ctx), core.ServiceAccounts(), core.Secrets(),
+		b.client, serviceaccount.TokensControllerOptions{TokenGenerator: b.cfg.Tokens, RootCA: b.cfg.RootCA})
+	b.add("serviceaccount-token", err, func(ctx context.Context) { tokens.Run(ctx, 1) })
+
 	rootCA, err := rootcacertpublisher.NewPublisher(core.ConfigMaps(), core.Namespaces(), b.client, b.cfg.RootCA)
 	b.add("root-ca-certificate-publisher", err, func(ctx context.Context) { rootCA.Run(ctx, 1) })
 

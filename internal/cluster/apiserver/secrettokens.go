@@ -1,0 +1,26 @@
+package apiserver
+
+import (
+	"fmt"
+
+	"k8s.io/apiserver/pkg/authentication/authenticator"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/kubernetes/pkg/serviceaccount"
+)
+
+// A Secret of type kubernetes.io/service-account-token holds a token that is valid for as long as the Secret exists.
+// Upstream calls these tokens legacy, and gives them an issuer of their own.
+
+// SecretTokens returns what signs the tokens in Secrets.
+func (s *Server) SecretTokens() serviceaccount.TokenGenerator { return s.secretTokens }
+
+// authenticateSecrets verifies the tokens in Secrets.
+func (t tokens) authenticateSecrets(getter serviceaccount.ServiceAccountTokenGetter,
+	client kubernetes.Interface) (authenticator.Token, error) {
+	validator, err := serviceaccount.NewLegacyValidator(true, getter, client.CoreV1())
+	if err != nil {
+		return nil, fmt.Errorf("prepare ServiceAccount tokens: %w", err)
+	}
+	return serviceaccount.JWTTokenAuthenticator([]string{serviceaccount.LegacyIssuer}, t.keys, t.audiences(),
+		validator), nil
+}
