@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,17 +16,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"minato/internal/cluster/images"
 	"minato/internal/sys/controlsocket"
 )
 
 func imageCommand(o *options) *cobra.Command {
-	c := &cobra.Command{Use: "image", Short: "Load container images from files, or list the loaded ones"}
+	c := &cobra.Command{Use: "image", Short: "Load, list and remove container images"}
 	c.AddCommand(
 		&cobra.Command{
 			Use:   "load NAME|FILE.tar...",
 			Short: "Load images from Docker or Podman by name, or from archives made by `docker save` (- reads standard input)",
 			Long: "If no file has the given name, the image comes from Docker on this machine, or from Podman if there is no Docker.\n" +
-				"Archives may also be tar files of an OCI layout.",
+				"An OCI layout works too, as a tar file or as a folder. Archives may be compressed with gzip, zstd, xz or bzip2.",
 			Example: "  minato image load myapp:dev\n  minato image load myapp.tar",
 			Args:    cobra.MinimumNArgs(1),
 			RunE: func(c *cobra.Command, args []string) error {
@@ -77,14 +79,12 @@ func (o *options) load(c *cobra.Command, source string) error {
 	}
 	r := c.InOrStdin()
 	if source != "-" {
-		if info, missing := os.Stat(source); missing != nil || info.IsDir() { // images are often named as their folder
-			r, err = saveImage(c.Context(), source)
-		} else {
-			r, err = os.Open(source)
-		}
+		archive, err := openImage(c.Context(), source)
 		if err != nil {
 			return fmt.Errorf("load %s: %w", source, err)
 		}
+		defer archive.Close()
+		r = archive
 	}
 	names, err := client.Load(c.Context(), r)
 	var missing noImage
@@ -100,32 +100,56 @@ func (o *options) load(c *cobra.Command, source string) error {
 	return nil
 }
 
-// noImage is the error of a container engine that does not write an archive.
-type noImage string
-
-func (e noImage) Error() string { return string(e) }
-
-// saveImage returns an archive of an image, which Docker writes, or Podman if there is no Docker. If the engine fails,
-// reading the archive returns a noImage.
-func saveImage(ctx context.Context, name string) (io.Reader, error) {
+// openImage returns the archive of a file, of a folder with an OCI layout, or of an image of the container engine.
+func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
+	notAFile := "there is no such file"
+	switch info, err := os.Stat(source); {
+	case errors.Is(err, fs.ErrPermission):
+		notAFile = err.Error()
+	case err != nil:
+	case !info.IsDir():
+		return os.Open(source)
+	case images.IsLayout(source):
+		return pipeArchive(func(w io.Writer) error { return images.WriteLayout(w, source) }), nil
+	case !strings.Contains(source, ":"): // images are often named as their folder; with a tag, the image is meant
+		notAFile = "the folder is not an OCI layout (no index.json and blobs)"
+	}
+	if strings.HasPrefix(source, "/") || strings.HasPrefix(source, ".") || strings.HasSuffix(source, "/") {
+		return nil, errors.New(notAFile) // no image has such a name
+	}
 	engine, err := exec.LookPath("docker")
 	if err != nil {
 		engine, err = exec.LookPath("podman")
 	}
 	if err != nil {
-		return nil, errors.New("there is no such file, and neither Docker nor Podman is installed")
+		return nil, errors.New(notAFile + ", and neither Docker nor Podman is installed")
 	}
+	return pipeArchive(func(w io.Writer) error {
+		var stderr bytes.Buffer
+		save := exec.CommandContext(ctx, engine, "save", "--", source)
+		save.Stdout, save.Stderr = w, &stderr
+		if err := save.Run(); err != nil {
+			return fmt.Errorf("%s, and `%s save` failed: %s", notAFile, filepath.Base(engine),
+				cmp.Or(strings.TrimSpace(stderr.String()), err.Error()))
+		}
+		return nil
+	}), nil
+}
+
+// noImage is an error of the source of an archive, as opposed to one of the instance that reads it.
+type noImage string
+
+func (e noImage) Error() string { return string(e) }
+
+// pipeArchive returns the output of write. If write fails, reading returns a noImage.
+func pipeArchive(write func(io.Writer) error) io.ReadCloser {
 	r, w := io.Pipe()
-	var stderr bytes.Buffer
-	save := exec.CommandContext(ctx, engine, "save", "--", name)
-	save.Stdout, save.Stderr = w, &stderr
 	go func() {
-		err := save.Run()
+		err := write(w)
 		if err != nil {
-			err = noImage(fmt.Sprintf("there is no such file, and `%s save` failed: %s", filepath.Base(engine),
-				cmp.Or(strings.TrimSpace(stderr.String()), err.Error())))
+			err = noImage(err.Error())
 		}
 		w.CloseWithError(err)
 	}()
-	return r, nil
+	return r
 }

@@ -2,9 +2,6 @@ package images
 
 import (
 	"archive/tar"
-	"bufio"
-	"bytes"
-	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,6 +16,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
+// nameAnnotation is where containerd and Docker write the full name of an image. refAnnotation may be only its tag.
+const nameAnnotation = "io.containerd.image.name"
+
 // ErrNotAnArchive says that a file is neither a `docker save` archive nor a tar of an OCI layout.
 var ErrNotAnArchive = errors.New("not an image archive; make one with `docker save NAME:TAG -o FILE.tar`")
 
@@ -27,55 +27,38 @@ var ErrNoName = errors.New(
 	"the archive does not name its image; save the image by name and not by ID: `docker save NAME:TAG`")
 
 // Load adds the images of an archive to the store, and returns them. The archive comes from `docker save` or has the
-// OCI layout, and may be gzipped. Load removes the images that are replaced. If an image is broken, Load still adds the
-// images before it, and returns them with the error.
+// OCI layout, and may be compressed. Load removes the images that are replaced. If an image is broken, Load still adds
+// the images before it, and returns them with the error. Errors do not name the file, which is only a copy of the
+// user's.
 func (s *Store) Load(ctx context.Context, file string) ([]Image, error) {
 	s.loading.Lock()
 	defer s.loading.Unlock()
 	images, err := s.load(ctx, file)
 	s.sweep()
-	if err != nil {
-		return images, fmt.Errorf("load %s: %w", file, err)
-	}
-	return images, nil
+	return images, err
 }
 
 func (s *Store) load(ctx context.Context, file string) ([]Image, error) {
-	plain, err := s.gunzip(file)
+	plain, err := s.decompress(ctx, file)
 	if err != nil {
 		return nil, err
 	}
 	open := func() (io.ReadCloser, error) { return os.Open(plain) }
-	if manifest, err := tarball.LoadManifest(open); err == nil {
-		return s.loadDocker(ctx, open, manifest)
+	docker, oci, err := inspectArchive(plain)
+	if err != nil {
+		return nil, err
+	}
+	if docker {
+		manifest, err := tarball.LoadManifest(open)
+		if err == nil && len(manifest) > 0 {
+			return s.loadDocker(ctx, open, manifest)
+		}
+	}
+	if !oci {
+		return nil, fmt.Errorf("the tar file has no manifest.json or index.json that lists images, so it is %w",
+			ErrNotAnArchive)
 	}
 	return s.loadOCI(ctx, plain)
-}
-
-// gunzip returns the path of the uncompressed archive. If this is a new file, sweep removes it.
-func (s *Store) gunzip(file string) (string, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	r := bufio.NewReader(f)
-	if magic, _ := r.Peek(2); !bytes.Equal(magic, []byte{0x1f, 0x8b}) {
-		return file, nil
-	}
-	z, err := gzip.NewReader(r)
-	if err != nil {
-		return "", fmt.Errorf("%w: %w", ErrNotAnArchive, err)
-	}
-	plain, err := os.CreateTemp(string(s.blobs), "load-")
-	if err != nil {
-		return "", err
-	}
-	defer plain.Close()
-	if _, err := io.Copy(plain, z); err != nil {
-		return "", fmt.Errorf("%w: %w", ErrNotAnArchive, err)
-	}
-	return plain.Name(), nil
 }
 
 func (s *Store) loadDocker(ctx context.Context, open tarball.Opener, manifest tarball.Manifest) (loaded []Image,
@@ -174,7 +157,9 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		switch dir, hex := path.Split(path.Clean(entry.Name)); {
 		case entry.Typeflag != tar.TypeReg:
 		case dir == "" && hex == "index.json":
-			err = json.NewDecoder(archive).Decode(&index)
+			if err = json.NewDecoder(archive).Decode(&index); err != nil {
+				err = fmt.Errorf("read index.json: %w", err)
+			}
 		case dir == "blobs/sha256/":
 			err = s.blobs.put(ctx, v1.Hash{Algorithm: "sha256", Hex: hex}, archive)
 		}
@@ -186,12 +171,15 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		return nil, ErrNotAnArchive
 	}
 	for _, d := range index.Manifests {
-		ref := d.Annotations["io.containerd.image.name"]
+		ref := d.Annotations[nameAnnotation]
 		if ref == "" {
 			ref = d.Annotations[refAnnotation]
 		}
 		if ref == "" {
 			return loaded, ErrNoName
+		}
+		if err := s.checkComplete(d); err != nil {
+			return loaded, fmt.Errorf("%s: %w", ref, err)
 		}
 		added, err := s.tag(ref, d)
 		if err != nil {
@@ -203,4 +191,30 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		return nil, ErrNoName
 	}
 	return loaded, nil
+}
+
+// checkComplete returns an error if a blob of an image is missing. An index needs only one complete image, because
+// archives often have the image of one platform and the index of all.
+func (s *Store) checkComplete(d v1.Descriptor) error {
+	if !s.blobs.has(d.Digest) && len(d.URLs) == 0 {
+		return fmt.Errorf("the image is incomplete: blobs/%s/%s is missing", d.Digest.Algorithm, d.Digest.Hex)
+	}
+	if !isManifest(d) {
+		return nil
+	}
+	data, err := os.ReadFile(s.blobs.path(d.Digest))
+	if err != nil {
+		return err
+	}
+	parts, err := partsOf(data)
+	if err != nil {
+		return fmt.Errorf("read the manifest %s: %w", d.Digest, err)
+	}
+	for _, part := range parts {
+		err = s.checkComplete(part)
+		if decided := (err == nil) == d.MediaType.IsIndex(); decided {
+			break
+		}
+	}
+	return err
 }

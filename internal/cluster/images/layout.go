@@ -1,0 +1,103 @@
+package images
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+)
+
+// IsLayout reports whether a folder has the OCI layout, or a part of it.
+func IsLayout(dir string) bool {
+	has := func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	}
+	return has("oci-layout") || has("index.json") && has("blobs")
+}
+
+// WriteLayout writes a folder with the OCI layout as an archive for Load. It follows symbolic links, with which build
+// tools share blobs.
+func WriteLayout(w io.Writer, dir string) error {
+	index, err := namedIndex(dir)
+	if err != nil {
+		return err
+	}
+	archive := tar.NewWriter(w)
+	if err := addEntry(archive, "index.json", int64(len(index)), bytes.NewReader(index)); err != nil {
+		return err
+	}
+	files, err := os.ReadDir(filepath.Join(dir, "blobs", "sha256"))
+	if err != nil {
+		return err
+	}
+	for _, file := range files {
+		if _, err := v1.NewHash("sha256:" + file.Name()); err != nil {
+			continue // such as .DS_Store
+		}
+		if err := addFile(archive, dir, "blobs/sha256/"+file.Name()); err != nil {
+			return err
+		}
+	}
+	return archive.Close()
+}
+
+// onlyTag matches the values of refAnnotation that are tags rather than names, as `skopeo copy ... oci:DIR:TAG` writes.
+var onlyTag = regexp.MustCompile(`^(latest|v?[0-9][\w.-]*)$`)
+
+// namedIndex returns the index.json of a layout. Images without a name get that of the folder.
+func namedIndex(dir string) ([]byte, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
+	data, err := os.ReadFile(filepath.Join(dir, "index.json"))
+	if err != nil {
+		return nil, err
+	}
+	var index v1.IndexManifest
+	if err := json.Unmarshal(data, &index); err != nil {
+		return nil, fmt.Errorf("read index.json: %w", err)
+	}
+	for i, d := range index.Manifests {
+		tag := d.Annotations[refAnnotation]
+		if d.Annotations[nameAnnotation] != "" || !onlyTag.MatchString(tag) && (tag != "" || len(index.Manifests) > 1) {
+			continue
+		}
+		ref, err := FullName(strings.ToLower(filepath.Base(dir)) + ":" + cmp.Or(tag, "latest"))
+		if err != nil {
+			return nil, fmt.Errorf("the layout does not name its image, so rename the folder to a valid name: %w", err)
+		}
+		index.Manifests[i].Annotations = map[string]string{nameAnnotation: ref}
+	}
+	return json.Marshal(index)
+}
+
+func addFile(archive *tar.Writer, dir, name string) error {
+	f, err := os.Open(filepath.Join(dir, name))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	return addEntry(archive, name, info.Size(), f)
+}
+
+func addEntry(archive *tar.Writer, name string, size int64, content io.Reader) error {
+	if err := archive.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600}); err != nil {
+		return err
+	}
+	_, err := io.Copy(archive, content)
+	return err
+}
