@@ -32,6 +32,7 @@ func (u *up) startAPI() error {
 		return err
 	}
 	u.api.Store(api)
+	u.Run("size of the store", u.reportStore)
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
 	const limit = 5 * time.Minute
 	ctx, cancel := context.WithTimeoutCause(u.Context(), limit, fmt.Errorf("gave up after %v", limit))

@@ -73,6 +73,7 @@ type Server struct {
 	metrics   *runtime.Scheme // of metrics.k8s.io
 	newPolicy bool            // the stored policy is that of another release
 	services  *systemServices
+	nodePorts *nodePorts
 	aggregate func() // runs the controllers of aggregated APIs
 
 	secretTokens serviceaccount.TokenGenerator
@@ -126,7 +127,7 @@ func (s *Server) start(ctx context.Context) error {
 		authority.Lifetime, proxies.Lifetime = lifetime, lifetime
 	}
 	s.Credentials = &Credentials{pki: authority, proxyPKI: proxies, serving: &servingCertificate{pki: authority}}
-	if s.store, err = store.Start(ctx, store.Config{Dir: filepath.Join(s.cfg.Dir, "etcd"), Log: s.cfg.Log}); err != nil {
+	if s.store, err = startStore(ctx, s.cfg); err != nil {
 		return err
 	}
 	s.etcd = s.store.NewClient()
@@ -152,6 +153,7 @@ func (s *Server) start(ctx context.Context) error {
 // run starts the goroutines of the server. The last one to end closes the store.
 func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 	s.repairClusterIPs(ctx)
+	s.repairNodePorts(ctx)
 	// Start the informers that are registered by now with the context of the API. Otherwise, a component that starts
 	// the shared informers would also stop them when it ends.
 	s.informers.Start(ctx.Done())
@@ -201,7 +203,7 @@ func (s *Server) Informers() informers.SharedInformerFactory { return s.informer
 
 // Objects returns a consistent snapshot of everything in the store.
 func (s *Server) Objects(ctx context.Context) iter.Seq2[store.Object, error] {
-	return store.Dump(ctx, s.etcd)
+	return s.store.Dump(ctx)
 }
 
 // Stop stops the API, then the store, and waits for both.

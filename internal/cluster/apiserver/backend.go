@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	etcdkubernetes "go.etcd.io/etcd/client/v3/kubernetes"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/storage"
 	"k8s.io/apiserver/pkg/storage/cacher"
@@ -29,19 +28,20 @@ type backend struct{ store *store.Store }
 func (b backend) direct(cfg *storagebackend.ConfigForResource, prefix string, _ func(runtime.Object) (string, error),
 	newObject, newList func() runtime.Object, _ storage.AttrFunc, _ storage.IndexerFuncs, _ *cache.Indexers,
 ) (storage.Interface, factory.DestroyFunc, error) {
-	client := b.store.NewClient()
+	kube, compactor, disconnect, err := b.connect(cfg, prefix)
+	if err != nil {
+		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
+	}
 	versioner := storage.APIObjectVersioner{}
-	kube := &etcdkubernetes.Client{Client: client}
-	kube.Kubernetes = kube
-	s, err := etcd3.New(kube, b.store, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
+	s, err := etcd3.New(kube, compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
 		identity.NewEncryptCheckTransformer(), cfg.LeaseManagerConfig,
 		etcd3.NewDefaultDecoder(cfg.Codec, versioner), versioner)
 	if err != nil {
-		client.Close()
+		disconnect()
 		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
 	}
 	// Subresources share the storage, and each of them destroys it.
-	return s, sync.OnceFunc(func() { s.Close(); client.Close() }), nil
+	return s, sync.OnceFunc(func() { s.Close(); disconnect() }), nil
 }
 
 // cached is a generic.StorageDecorator with upstream's watch cache, which serves watches and most reads from memory.

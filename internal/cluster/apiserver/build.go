@@ -187,6 +187,7 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 	if err != nil {
 		return fmt.Errorf("build the core resources: %w", err)
 	}
+	s.nodePorts = c.nodePorts
 	s.services = &systemServices{s.cfg, s.client, c.clusterIPs, make(chan struct{})}
 	info := genericapiserver.NewDefaultAPIGroupInfo("", legacyscheme.Scheme, legacyscheme.ParameterCodec,
 		legacyscheme.Codecs)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	metainternalversion "k8s.io/apimachinery/pkg/apis/meta/internalversion"
-	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	genericapirequest "k8s.io/apiserver/pkg/endpoints/request"
@@ -57,6 +56,7 @@ type core struct {
 
 	resources  map[string]rest.Storage
 	clusterIPs map[api.IPFamily]ipallocator.Interface
+	nodePorts  *nodePorts
 }
 
 func (c *core) build(ctx context.Context) (map[string]rest.Storage, error) {
@@ -111,11 +111,11 @@ func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
 		}
 		families, c.clusterIPs[ips.IPFamily()] = append(families, ips.IPFamily()), ips
 	}
-	ports, err := portallocator.NewInMemory(utilnet.PortRange{Base: int(c.cfg.NodePorts.First),
-		Size: int(c.cfg.NodePorts.Last) - int(c.cfg.NodePorts.First) + 1})
+	ports, err := portallocator.NewInMemory(c.cfg.NodePorts.upstream())
 	if err != nil {
 		return fmt.Errorf("make the NodePort allocator: %w", err)
 	}
+	c.nodePorts = &nodePorts{allocator: ports}
 	svc, status, proxy, err := servicestore.NewREST(c.options, families[0], c.clusterIPs, ports, endpoints, pod.Pod,
 		c.transport)
 	if err != nil {

@@ -48,6 +48,18 @@ func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error]
 	}
 }
 
+// Dump is like the function Dump, and delays compaction until it ends. Only a store that exceeds its quota compacts
+// all the same.
+func (s *Store) Dump(ctx context.Context) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		s.dumps.Add(1)
+		defer s.dumps.Add(-1)
+		client := s.NewClient()
+		defer client.Close()
+		Dump(ctx, client)(yield)
+	}
+}
+
 // Fill writes objects into an empty store. The objects get new revisions, so clients that watched the old store must
 // list again.
 func Fill(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Object, error]) error {

@@ -1,30 +1,123 @@
 package store
 
 import (
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"k8s.io/apiserver/pkg/storage/etcd3"
-	"k8s.io/apiserver/pkg/storage/storagebackend"
-	"k8s.io/utils/clock"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// history deletes old revisions, as kube-apiserver does: each is gone 5 to 10 minutes after the next one. etcd could do
-// this itself, but then the watch caches would not know, and would go on to serve these revisions.
-type history struct {
-	client    *clientv3.Client
-	compactor interface {
-		etcd3.Compactor
-		Stop()
+const (
+	// compactEvery is the interval of kube-apiserver: a revision is gone 5 to 10 minutes after the next one.
+	compactEvery = 5 * time.Minute
+	// maxStep is the same in bytes: a revision is gone when one to two steps have been written after the next one.
+	maxStep = 32 << 20
+	// rest is the pause of the housekeeper between two looks at a busy store.
+	rest = 100 * time.Millisecond
+	// compactKey is where kube-apiserver notes the last compaction.
+	compactKey = "compact_rev_key"
+)
+
+// housekeeper deletes old revisions, gives free space back, and decides whether the store is full. Only one goroutine
+// uses it at a time.
+type housekeeper struct {
+	*Store
+	step       int64
+	timeMark   int64 // the revision at the last tick
+	sizeMark   int64 // the revision at the last step
+	reclaimed  int64 // meter.written when all history was last deleted
+	stepped    int64 // meter.written at the last step
+	lastDefrag time.Time
+}
+
+// run looks at the store after writes, and at every tick, until ctx ends.
+func (h *housekeeper) run(ctx context.Context, every time.Duration) {
+	ticker := time.NewTicker(every)
+	defer ticker.Stop()
+	for {
+		var err error
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			err = errors.Join(h.compactByTime(ctx), h.makeRoom(ctx, true))
+		case <-h.meter.wrote:
+			err = errors.Join(h.compactBySize(ctx), h.makeRoom(ctx, false))
+		}
+		pause := rest
+		if err != nil && ctx.Err() == nil {
+			h.log.Warn("compacting the store failed; trying again", "error", err)
+			pause = 10 * time.Second
+			h.meter.wrote.Notify()
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		}
 	}
 }
 
-func keepHistory(client *clientv3.Client) *history {
-	return &history{client, etcd3.NewCompactor(client, storagebackend.DefaultCompactInterval, clock.RealClock{}, nil)}
+func (h *housekeeper) compactByTime(ctx context.Context) error {
+	old := h.timeMark
+	next, err := h.advance(ctx) // so that the newest revision of a quiet store expires too, as in upstream
+	if err != nil {
+		return err
+	}
+	h.timeMark = next
+	return h.compact(ctx, old)
 }
 
-func (h *history) stop() {
-	h.compactor.Stop()
-	h.client.Close()
+func (h *housekeeper) compactBySize(ctx context.Context) error {
+	written := h.meter.written.Load()
+	if written-h.stepped < h.step {
+		return nil
+	}
+	old := h.sizeMark
+	h.stepped, h.sizeMark = written, h.etcd.Server.KV().Rev()
+	// etcd counts entries and not bytes. Only a snapshot lets it drop them from memory, and release the log's files.
+	h.etcd.Server.ForceSnapshot()
+	return h.compact(ctx, old)
 }
 
-// CompactRevision implements etcd3.Compactor: this revision and all earlier ones are gone.
-func (s *Store) CompactRevision() int64 { return s.history.compactor.CompactRevision() }
+// compact deletes the history before a revision, unless a backup may still read it.
+func (h *housekeeper) compact(ctx context.Context, revision int64) error {
+	if h.dumps.Load() > 0 {
+		return nil
+	}
+	return h.compactNow(ctx, revision)
+}
+
+func (h *housekeeper) compactNow(ctx context.Context, revision int64) error {
+	if revision <= h.CompactRevision() {
+		return nil
+	}
+	_, err := h.etcd.Server.Compact(ctx, &etcdserverpb.CompactionRequest{Revision: revision, Physical: true})
+	if err != nil && !errors.Is(err, mvcc.ErrCompacted) {
+		return fmt.Errorf("compact the store: %w", err)
+	}
+	return nil
+}
+
+// advance creates a revision without changing an object, and returns it. It works in a full store too.
+func (s *Store) advance(ctx context.Context) (int64, error) {
+	answer, err := s.etcd.Server.Put(ctx, &etcdserverpb.PutRequest{Key: []byte(compactKey),
+		Value: strconv.AppendInt(nil, s.CompactRevision(), 10)})
+	if err != nil {
+		return 0, fmt.Errorf("write the store: %w", err)
+	}
+	return answer.Header.Revision, nil
+}
+
+// CompactRevision implements etcd3.Compactor: earlier revisions are gone. The watch caches ask for it, so that they do
+// not go on to serve these revisions.
+func (s *Store) CompactRevision() int64 {
+	if s.services.begin() != nil {
+		return 0
+	}
+	defer s.services.running.RUnlock()
+	return max(0, s.etcd.Server.KV().FirstRev())
+}

@@ -19,13 +19,14 @@ import (
 type services struct {
 	etcdserverpb.KVServer
 	etcdserverpb.WatchServer
+	meter   *meter
 	running sync.RWMutex // locked for reading by each call
 	ctx     context.Context
 	cancel  context.CancelFunc
 }
 
-func newServices(etcd *etcdserver.EtcdServer) *services {
-	s := &services{KVServer: v3rpc.NewQuotaKVServer(etcd), WatchServer: v3rpc.NewWatchServer(etcd)}
+func newServices(etcd *etcdserver.EtcdServer, m *meter) *services {
+	s := &services{KVServer: v3rpc.NewKVServer(etcd), WatchServer: v3rpc.NewWatchServer(etcd), meter: m}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -66,6 +67,10 @@ func (s *services) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdse
 		return nil, err
 	}
 	defer s.running.RUnlock()
+	if err := s.meter.admit(ctx, s.KVServer, r.Success); err != nil {
+		return nil, err
+	}
+	defer s.meter.count(r.Success) // upstream's storage writes only in this branch of transactions
 	return s.KVServer.Txn(ctx, r)
 }
 

@@ -10,38 +10,44 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"minato/internal/sys/lockfile"
+	"minato/internal/sys/wake"
 )
 
 // ErrLocked says that another process has the same store open.
 var ErrLocked = errors.New("another process is using this instance")
 
-const (
-	// quota is the size of the database at which etcd refuses further writes.
-	quota = 2 << 30
-	// maxTxnOps is large enough to write all objects of a new cluster in one transaction.
-	maxTxnOps = 1024
-)
+// maxTxnOps is large enough to write all objects of a new cluster in one transaction.
+const maxTxnOps = 1024
 
 // Config configures a Store.
 type Config struct {
 	// Dir holds the data and the lock. It is created with mode 0700.
 	Dir string
 	Log *slog.Logger
+	// Quota is the size of all objects at which the store is full. With 0, the store has no limit and keeps all history;
+	// that is for copying it.
+	Quota int64
 }
 
 // Store is a running etcd. Its methods are safe for concurrent use.
 type Store struct {
-	etcd     *embed.Etcd
-	services *services
-	history  *history // nil until etcd is ready
-	lock     *os.File
-	failure  *failure
-	stopped  chan struct{} // closed when etcd has stopped or failed
+	etcd        *embed.Etcd
+	services    *services
+	meter       *meter
+	dumps       atomic.Int32 // that are running
+	dir         string
+	log         *slog.Logger
+	stopKeeping func() // nil without a housekeeper
+	stopPurging func()
+	lock        *os.File
+	failure     *failure
+	stopped     chan struct{} // closed when etcd has stopped or failed
 }
 
 // Start opens the store and waits until it is ready. If another process has opened the same store, the error wraps
@@ -58,13 +64,46 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, classify(cfg.Dir, err)
 	}
-	s := &Store{lock: lock, failure: newFailure(cfg.Dir), stopped: make(chan struct{})}
-	if err := s.open(ctx, cfg); err != nil {
+	s := &Store{lock: lock, failure: newFailure(cfg.Dir), stopped: make(chan struct{}),
+		meter: &meter{wrote: wake.New()}, dir: cfg.Dir, log: cfg.Log}
+	if err = s.open(ctx, cfg); err == nil && cfg.Quota > 0 {
+		err = s.startKeeping(ctx, cfg.Quota)
+	}
+	if err != nil {
 		s.Stop()
 		return nil, err
 	}
-	s.history = keepHistory(s.NewClient())
 	return s, nil
+}
+
+// startKeeping starts the housekeeper, and waits until it has prepared the store. A fatal error of etcd can end the
+// housekeeper's goroutine or block it forever, so every wait for it also ends with a failure.
+func (s *Store) startKeeping(ctx context.Context, quota int64) error {
+	ctx, cancel := context.WithCancel(ctx)
+	prepared, ended := make(chan error, 1), make(chan struct{})
+	s.stopKeeping = func() {
+		cancel()
+		select {
+		case <-ended:
+		case <-s.failure.done:
+		}
+	}
+	go func() { // ends with ctx
+		defer close(ended)
+		s.startPurging()
+		defer func() { s.stopPurging() }() // defragmenting replaces the function
+		h := &housekeeper{Store: s}
+		err := h.prepare(ctx, quota)
+		if prepared <- err; err == nil {
+			h.run(ctx, compactEvery)
+		}
+	}()
+	select {
+	case err := <-prepared:
+		return err
+	case <-s.failure.done:
+		return s.failure.err
+	}
 }
 
 func (s *Store) open(ctx context.Context, cfg Config) error {
@@ -97,7 +136,7 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	case <-s.failure.done:
 		return s.failure.err
 	}
-	s.etcd, s.services = e, newServices(e.Server)
+	s.etcd, s.services = e, newServices(e.Server, s.meter)
 	go func() { // ends with etcd
 		defer close(s.stopped)
 		select {
@@ -128,10 +167,11 @@ func etcdConfig(cfg Config, f *failure) *embed.Config {
 	c.EnableGRPCGateway = false
 	// There are no other voters, so the election can be over in a tenth of a second.
 	c.TickMs, c.ElectionMs = 20, 100
-	c.QuotaBackendBytes = quota
+	c.QuotaBackendBytes = -1 // see meter
+	c.MaxWalFiles = 0        // see startPurging
 	c.MaxTxnOps = maxTxnOps
 	// etcd keeps log entries in memory for slow followers, and here there are none.
-	c.SnapshotCount, c.SnapshotCatchUpEntries = 2000, 100
+	c.SnapshotCount, c.SnapshotCatchUpEntries = 2000, 5
 	c.ZapLoggerBuilder = embed.NewZapLoggerBuilder(newLog(cfg.Log, f))
 	return c
 }
@@ -157,8 +197,8 @@ func (s *Store) Err() error {
 // Stop waits for the calls of all clients, closes the store, and then releases the lock. If the store has failed, etcd
 // is not closed: one of its goroutines is gone, and closing would wait for it forever.
 func (s *Store) Stop() {
-	if s.history != nil {
-		s.history.stop()
+	if s.stopKeeping != nil {
+		s.stopKeeping()
 	}
 	if s.etcd != nil && s.Err() == nil {
 		s.services.stop()

@@ -1,0 +1,85 @@
+package apiserver
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	api "k8s.io/kubernetes/pkg/apis/core"
+	"k8s.io/kubernetes/pkg/registry/core/service/portallocator"
+	portcontroller "k8s.io/kubernetes/pkg/registry/core/service/portallocator/controller"
+)
+
+// portRepairInterval is shorter than upstream's 3 minutes. A port is released three intervals after it was first seen
+// without a Service, which is still longer than any request can take.
+const portRepairInterval = 30 * time.Second
+
+func (r PortRange) upstream() utilnet.PortRange {
+	return utilnet.PortRange{Base: int(r.First), Size: int(r.Last) - int(r.First) + 1}
+}
+
+// repairNodePorts runs upstream's repair loop until ctx ends. When two updates of a Service race, the one that is
+// repeated can leak a port, or release a port that is still in use.
+func (s *Server) repairNodePorts(ctx context.Context) {
+	repair := portcontroller.NewRepair(portRepairInterval, servicesWithPorts{s.client.CoreV1().Services(""), ctx},
+		s.client.EventsV1(), s.cfg.NodePorts.upstream(), s.nodePorts)
+	stop := make(chan struct{})
+	context.AfterFunc(ctx, func() { close(stop) })
+	s.running.Go(func() {
+		select {
+		case <-time.After(portRepairInterval): // reservePorts has just done the first round's work
+			repair.RunUntil(func() {}, stop)
+		case <-stop:
+		}
+	})
+}
+
+// nodePorts lets the repair loop work on the allocator in memory, so it never writes to the store.
+type nodePorts struct {
+	allocator *portallocator.PortAllocator
+	seen      api.RangeAllocation // by the last Get
+}
+
+// Get implements rangeallocation.RangeRegistry.
+func (p *nodePorts) Get() (*api.RangeAllocation, error) {
+	err := p.allocator.Snapshot(&p.seen)
+	return p.seen.DeepCopy(), err
+}
+
+// CreateOrUpdate applies only the differences from the last Get, and so keeps what requests have changed since.
+func (p *nodePorts) CreateOrUpdate(repaired *api.RangeAllocation) error {
+	before, err := portallocator.NewFromSnapshot(&p.seen)
+	if err != nil {
+		return err
+	}
+	after, err := portallocator.NewFromSnapshot(repaired)
+	if err != nil {
+		return err
+	}
+	before.ForEach(func(port int) {
+		if !after.Has(port) {
+			_ = p.allocator.Release(port) // cannot fail in memory
+		}
+	})
+	after.ForEach(func(port int) {
+		if !before.Has(port) {
+			_ = p.allocator.Allocate(port) // fails if a request has allocated it meanwhile
+		}
+	})
+	return nil
+}
+
+// servicesWithPorts lists only the Services that can have NodePorts, and stops with the API.
+type servicesWithPorts struct {
+	corev1client.ServiceInterface
+	ctx context.Context
+}
+
+func (s servicesWithPorts) Services(string) corev1client.ServiceInterface { return s }
+
+func (s servicesWithPorts) List(context.Context, metav1.ListOptions) (*corev1.ServiceList, error) {
+	return s.ServiceInterface.List(s.ctx, metav1.ListOptions{FieldSelector: "spec.type!=ClusterIP"})
+}

@@ -1,0 +1,242 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/kubernetes"
+	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
+)
+
+const (
+	// perRevision is how many revisions of a Mirror belong to one revision of etcd.
+	perRevision = 1 << 20
+	// A Mirror keeps at least mirrorEvents past events, and more of them up to mirrorBytes.
+	mirrorEvents = 32
+	mirrorBytes  = 1 << 20
+)
+
+// A Mirror serves the keys with one prefix from memory, so that heartbeats need not reach the disk. All other writes go
+// to etcd first, and are as durable as any.
+//
+// Heartbeats need revisions that etcd has not counted. So a write at revision R of etcd gets R*perRevision, and the
+// heartbeats after it count on from there. Revisions never go back, also after a crash, and an object that was written
+// to the disk keeps its revision.
+type Mirror struct {
+	disk        *clientv3.Client
+	isHeartbeat func(ctx context.Context, key string) bool
+
+	writing sync.Mutex      // held for a whole write, so that readers never wait for the disk
+	unsaved map[string]bool // keys that may differ on the disk; guarded by writing
+
+	mu       sync.Mutex // guards the rest; revision and values change only with both locks
+	revision int64
+	values   map[string]*mvccpb.KeyValue
+	events   []*clientv3.Event // all since the revision oldest
+	bytes    int               // of events
+	oldest   int64
+	requests int           // of progress notifications
+	changed  chan struct{} // closed and replaced when the watches have work
+}
+
+// NewMirror reads the keys with a prefix. From then on they must be used only through the Mirror, until Close. An
+// update for which isHeartbeat is true stays in memory, and is lost in a crash.
+func (s *Store) NewMirror(ctx context.Context, prefix string,
+	isHeartbeat func(ctx context.Context, key string) bool) (*Mirror, error) {
+	// Without a new revision of etcd, those of the last heartbeats before a crash would be given out again.
+	if _, err := s.advance(ctx); err != nil {
+		return nil, err
+	}
+	m := &Mirror{disk: s.NewClient(), isHeartbeat: isHeartbeat, unsaved: map[string]bool{},
+		values: map[string]*mvccpb.KeyValue{}, changed: make(chan struct{})}
+	answer, err := m.disk.Get(ctx, prefix, clientv3.WithPrefix())
+	if err != nil {
+		m.disk.Close()
+		return nil, fmt.Errorf("read the store: %w", err)
+	}
+	for _, kv := range answer.Kvs {
+		kv.CreateRevision, kv.ModRevision = kv.CreateRevision*perRevision, kv.ModRevision*perRevision
+		m.values[string(kv.Key)] = kv
+	}
+	m.revision = answer.Header.Revision * perRevision
+	m.oldest = m.revision
+	return m, nil
+}
+
+// Client returns a client with the calls that upstream's storage makes for objects that do not expire. Closing the
+// client is not necessary.
+func (m *Mirror) Client() *kubernetes.Client {
+	client := clientv3.NewCtxClient(context.Background())
+	client.KV = clientv3.NewKVFromKVClient(adapter.KvServerToKvClient(&mirrorReader{m: m}), client)
+	client.Watcher = mirrorWatcher{m}
+	return &kubernetes.Client{Client: client, Kubernetes: mirrorWriter{kubernetes.Client{Client: client}, m}}
+}
+
+// CompactRevision implements etcd3.Compactor: earlier revisions are gone.
+func (m *Mirror) CompactRevision() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.oldest
+}
+
+// Close saves the last heartbeats for the next start.
+func (m *Mirror) Close(ctx context.Context) error {
+	m.writing.Lock()
+	defer m.writing.Unlock()
+	defer m.disk.Close()
+	var errs []error
+	for key := range m.unsaved {
+		_, err := m.save(ctx, key, m.values[key])
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// write replaces the value of a key that is at the expected revision; a nil next deletes it.
+func (m *Mirror) write(ctx context.Context, key string, expected int64,
+	next *mvccpb.KeyValue) (kubernetes.PutResponse, error) {
+	m.writing.Lock()
+	defer m.writing.Unlock()
+	if err := ctx.Err(); err != nil {
+		return kubernetes.PutResponse{}, err
+	}
+	old := m.values[key]
+	if old == nil && expected != 0 || old != nil && old.ModRevision != expected {
+		return kubernetes.PutResponse{KV: old, Revision: m.revision}, nil
+	}
+	m.unsaved[key] = true
+	revision := m.revision + 1
+	if old == nil || next == nil || revision%perRevision == 0 || !m.isHeartbeat(ctx, key) {
+		// etcd finishes a write even if its client has left, so the Mirror must learn the result.
+		saved, err := m.save(context.WithoutCancel(ctx), key, next)
+		if err != nil {
+			return kubernetes.PutResponse{}, err
+		}
+		revision = max(revision, saved*perRevision)
+	}
+	m.record(key, revision, old, next)
+	return kubernetes.PutResponse{Succeeded: true, Revision: revision}, nil
+}
+
+// save writes to etcd, and returns its revision.
+func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int64, error) {
+	op := clientv3.OpDelete(key)
+	if kv != nil {
+		op = clientv3.OpPut(key, string(kv.Value))
+	}
+	answer, err := m.disk.Txn(ctx).Then(op).Commit()
+	if err != nil {
+		return 0, err
+	}
+	delete(m.unsaved, key)
+	return answer.Header.Revision, nil
+}
+
+// record makes a write visible.
+func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	event := &clientv3.Event{Type: mvccpb.PUT, Kv: next, PrevKv: old}
+	switch {
+	case next == nil:
+		event.Type, event.Kv = mvccpb.DELETE, &mvccpb.KeyValue{}
+	case old == nil:
+		next.CreateRevision, next.Version = revision, 1
+	default:
+		next.CreateRevision, next.Version = old.CreateRevision, old.Version+1
+	}
+	event.Kv.Key, event.Kv.ModRevision = []byte(key), revision
+	set(m.values, key, next)
+	m.revision, m.events, m.bytes = revision, append(m.events, event), m.bytes+eventSize(event)
+	for len(m.events) > mirrorEvents && m.bytes > mirrorBytes {
+		m.oldest, m.bytes = m.events[0].Kv.ModRevision, m.bytes-eventSize(m.events[0])
+		m.events[0], m.events = nil, m.events[1:]
+	}
+	m.wakeWatches()
+}
+
+func eventSize(e *clientv3.Event) int { return e.Kv.Size() + e.PrevKv.Size() }
+
+func set(values map[string]*mvccpb.KeyValue, key string, kv *mvccpb.KeyValue) {
+	if kv == nil {
+		delete(values, key)
+	} else {
+		values[key] = kv
+	}
+}
+
+// inRange reports whether a key is in etcd's range from first to end. Without an end, the range is one key.
+func inRange(key, first, end string) bool { return key == first || key > first && key < end }
+
+// mirrorReader answers the reads of a Mirror's client.
+type mirrorReader struct {
+	etcdserverpb.UnimplementedKVServer
+	m *Mirror
+}
+
+func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*etcdserverpb.RangeResponse, error) {
+	m := r.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	values := m.values
+	switch {
+	case q.Revision > m.revision:
+		return nil, rpctypes.ErrGRPCFutureRev
+	case q.Revision > 0 && q.Revision < m.oldest:
+		return nil, rpctypes.ErrGRPCCompacted
+	case q.Revision > 0:
+		values = maps.Clone(values)
+		for _, e := range slices.Backward(m.eventsAfter(q.Revision)) {
+			set(values, string(e.Kv.Key), e.PrevKv)
+		}
+	}
+	first, end := string(q.Key), string(q.RangeEnd)
+	var keys []string
+	if end != "" {
+		for key := range values {
+			if inRange(key, first, end) {
+				keys = append(keys, key)
+			}
+		}
+		slices.Sort(keys)
+	} else if values[first] != nil {
+		keys = []string{first}
+	}
+	answer := &etcdserverpb.RangeResponse{Header: &etcdserverpb.ResponseHeader{Revision: m.revision},
+		Count: int64(len(keys))}
+	if q.CountOnly {
+		return answer, nil
+	}
+	if q.Limit > 0 && answer.Count > q.Limit {
+		keys, answer.More = keys[:q.Limit], true
+	}
+	for _, key := range keys {
+		answer.Kvs = append(answer.Kvs, values[key])
+	}
+	return answer, nil
+}
+
+// mirrorWriter adds the writes to the reads of a client.
+type mirrorWriter struct {
+	kubernetes.Client
+	m *Mirror
+}
+
+func (w mirrorWriter) OptimisticPut(ctx context.Context, key string, value []byte, expected int64,
+	_ kubernetes.PutOptions) (kubernetes.PutResponse, error) {
+	return w.m.write(ctx, key, expected, &mvccpb.KeyValue{Value: slices.Clone(value)})
+}
+
+func (w mirrorWriter) OptimisticDelete(ctx context.Context, key string, expected int64,
+	_ kubernetes.DeleteOptions) (kubernetes.DeleteResponse, error) {
+	answer, err := w.m.write(ctx, key, expected, nil)
+	return kubernetes.DeleteResponse(answer), err
+}

@@ -1,0 +1,89 @@
+package store
+
+import (
+	"context"
+	"sort"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// mirrorWatcher is the clientv3.Watcher of a Mirror. Its watches start at a revision, and end with their contexts.
+// Every event has the previous value.
+type mirrorWatcher struct{ m *Mirror }
+
+func (w mirrorWatcher) Close() error { return nil }
+
+// RequestProgress makes every watch report its revision once it has sent all events.
+func (w mirrorWatcher) RequestProgress(context.Context) error {
+	w.m.mu.Lock()
+	defer w.m.mu.Unlock()
+	w.m.requests++
+	w.m.wakeWatches()
+	return nil
+}
+
+func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv3.OpOption) clientv3.WatchChan {
+	op, answers := clientv3.OpGet(key, options...), make(chan clientv3.WatchResponse)
+	at := &mirrorWatch{first: key, end: string(op.RangeBytes()), revision: op.Rev() - 1}
+	go func() { // ends with ctx
+		defer close(answers)
+		for {
+			answer, wait := w.m.next(at)
+			send := answers
+			if wait != nil {
+				send = nil
+			}
+			select {
+			case send <- answer:
+				if answer.Canceled {
+					return
+				}
+			case <-wait:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return answers
+}
+
+// mirrorWatch is the position of one watch.
+type mirrorWatch struct {
+	first, end string
+	revision   int64 // all events up to it were sent
+	requests   int   // of progress notifications that were answered
+}
+
+// next returns the next answer of a watch or, if there is none, a channel to wait for.
+func (m *Mirror) next(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	answer.Header.Revision = m.revision
+	if w.revision < m.oldest {
+		answer.Canceled, answer.CompactRevision = true, m.oldest
+		return answer, nil
+	}
+	for _, e := range m.eventsAfter(w.revision) {
+		if inRange(string(e.Kv.Key), w.first, w.end) {
+			answer.Events = append(answer.Events, e)
+		}
+	}
+	w.revision = max(w.revision, m.revision)
+	switch {
+	case len(answer.Events) > 0:
+	case w.requests < m.requests && w.revision == m.revision:
+		w.requests = m.requests
+	default:
+		wait = m.changed
+	}
+	return answer, wait
+}
+
+func (m *Mirror) eventsAfter(revision int64) []*clientv3.Event {
+	return m.events[sort.Search(len(m.events), func(i int) bool { return m.events[i].Kv.ModRevision > revision }):]
+}
+
+func (m *Mirror) wakeWatches() {
+	close(m.changed)
+	m.changed = make(chan struct{})
+}

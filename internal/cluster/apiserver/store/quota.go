@@ -1,0 +1,148 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"minato/internal/sys/atomicfile"
+	"minato/internal/sys/wake"
+)
+
+const (
+	minQuota = 128 << 20
+	maxQuota = 2 << 30 // etcd's default
+	// smallGrowth is how much one update may add to an object in a full store. It is enough for a status, and for the
+	// steps of a deletion.
+	smallGrowth = 4 << 10
+)
+
+// QuotaFor returns the quota for a process with so much memory. An object is in memory several times: in the database's
+// mapping, in the watch cache and in informers, and the heap grows to twice its content.
+func QuotaFor(memory int64) int64 { return min(max(memory/8, minQuota), maxQuota) }
+
+// meter counts the writes, and refuses those that a full store does not take. It replaces etcd's own quota, which also
+// counts history and free pages, and whose alarm refuses even the updates that deleting a pod or a namespace needs.
+type meter struct {
+	written atomic.Int64 // bytes
+	freed   atomic.Bool  // an object was deleted or has shrunk
+	wrote   wake.Signal
+
+	quota   int64
+	ceiling int64        // above it, no object may grow at all
+	excess  atomic.Int64 // the size of a full store, and otherwise 0
+}
+
+// admit returns an error if a store that is full must refuse the operations.
+func (m *meter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcdserverpb.RequestOp) error {
+	size := m.excess.Load()
+	if size == 0 {
+		return nil
+	}
+	for _, op := range ops {
+		put := op.GetRequestPut()
+		if put == nil {
+			continue
+		}
+		old, err := kv.Range(ctx, &etcdserverpb.RangeRequest{Key: put.Key, Serializable: true})
+		if err != nil {
+			return err
+		}
+		if len(old.Kvs) == 0 {
+			return m.refusal(size)
+		}
+		growth := len(put.Value) - len(old.Kvs[0].Value)
+		if growth > smallGrowth || growth > 0 && size > m.ceiling {
+			return m.refusal(size)
+		}
+		if growth < -smallGrowth {
+			m.freed.Store(true)
+		}
+	}
+	return nil
+}
+
+// refusal starts with etcd's own words, which users search for.
+func (m *meter) refusal(size int64) error {
+	return fmt.Errorf("%w: the store is full (%d MiB of %d MiB), so objects cannot be created or enlarged; delete "+
+		"large ones, such as ConfigMaps, Secrets or custom resources", rpctypes.ErrNoSpace, size>>20, m.quota>>20)
+}
+
+// count records operations that etcd has carried out, or may still carry out.
+func (m *meter) count(ops []*etcdserverpb.RequestOp) {
+	for _, op := range ops {
+		if op.GetRequestRange() != nil {
+			continue
+		}
+		m.written.Add(int64(op.Size()))
+		if op.GetRequestDeleteRange() != nil {
+			m.freed.Store(true)
+		}
+		m.wrote.Notify()
+	}
+}
+
+// Full returns an error with the cause and the cure while the objects themselves exceed the quota.
+func (s *Store) Full() error {
+	if size := s.meter.excess.Load(); size > 0 {
+		return s.meter.refusal(size)
+	}
+	return nil
+}
+
+// prepare makes a store writable that was filled under etcd's own quota, and sets the limits.
+func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
+	alarmed := false
+	for _, alarm := range h.etcd.Server.Alarms() {
+		if alarm.Alarm != etcdserverpb.AlarmType_NOSPACE {
+			continue
+		}
+		alarmed = true
+		_, err := h.etcd.Server.Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_DEACTIVATE,
+			MemberID: alarm.MemberID, Alarm: alarm.Alarm})
+		if err != nil {
+			return fmt.Errorf("clear the alarm of the store: %w", err)
+		}
+	}
+	if alarmed || h.inUse() > quota/2 {
+		h.etcd.Server.ForceSnapshot() // so that the next start need not read the whole log
+		if err := h.reclaim(ctx); err != nil {
+			return err
+		}
+	}
+	least, err := leastQuota(h.dir, h.inUse())
+	if err != nil {
+		return err
+	}
+	h.meter.quota = max(quota, least)
+	h.meter.ceiling = max(h.meter.quota, h.inUse()) * 5 / 4
+	h.step = min(h.meter.quota/8, maxStep)
+	return h.makeRoom(ctx, false)
+}
+
+// leastQuota returns a quarter more than the store held when it first got a quota. Objects from a backup, or from a
+// release with a larger quota, thus never make a store full.
+func leastQuota(dir string, inUse int64) (int64, error) {
+	file := filepath.Join(dir, "least-quota")
+	text, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return 0, fmt.Errorf("read the quota: %w", err)
+	}
+	if least, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
+		return least, nil
+	}
+	least := inUse * 5 / 4
+	if err := atomicfile.Write(file, fmt.Appendln(nil, least)); err != nil {
+		return 0, fmt.Errorf("save the quota: %w", err)
+	}
+	return least, nil
+}

@@ -1,0 +1,125 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// logRoom is the free space that defragmenting leaves on the disk, for two more files of etcd's log.
+	logRoom = 128 << 20
+	// defragEvery limits how often the store stands still for defragmenting.
+	defragEvery = time.Minute
+	// purgeEvery is how often released files of the log are removed. With etcd's 30 s, gigabytes can pile up.
+	purgeEvery = 5 * time.Second
+)
+
+// inUse returns the size of the database without its free pages.
+func (s *Store) inUse() int64 { return s.etcd.Server.Backend().SizeInUse() }
+
+// makeRoom deletes all history if the store exceeds its quota, and then decides whether it is full. Deleting reads the
+// whole database, so a full store is examined again only if it may have shrunk, or at a tick: Events expire unnoticed.
+func (h *housekeeper) makeRoom(ctx context.Context, tick bool) error {
+	m := h.meter
+	size := h.inUse()
+	if size > m.quota && (m.freed.Swap(false) || tick || m.excess.Load() == 0 || m.written.Load()-h.reclaimed > h.step) {
+		before := m.written.Load()
+		if err := h.reclaim(ctx); err != nil {
+			m.freed.Store(true)
+			return err
+		}
+		// Writes during the compaction may be history already. They have woken the housekeeper for another look.
+		size = h.inUse()
+		if m.excess.Load() == 0 && size <= m.ceiling {
+			size -= m.written.Load() - before
+		}
+	}
+	switch was := m.excess.Load() > 0; {
+	case size > m.quota:
+		if m.excess.Store(size); !was {
+			h.log.Warn("the store is full", "error", h.Full())
+		}
+	case was:
+		m.excess.Store(0)
+		h.log.Info("the store takes new objects again")
+	}
+	h.defragment()
+	return nil
+}
+
+// reclaim deletes all history, so that inUse is the size of the objects.
+func (h *housekeeper) reclaim(ctx context.Context) error {
+	h.reclaimed = h.meter.written.Load()
+	revision, err := h.advance(ctx) // etcd keeps a deletion at the revision of the compaction
+	if err != nil {
+		return err
+	}
+	if err := h.compactNow(ctx, revision); err != nil {
+		return err
+	}
+	// The database counts a page as free only some commits after the one that gave it up.
+	for range 3 {
+		if _, err := h.advance(ctx); err != nil {
+			return err
+		}
+		h.etcd.Server.Backend().ForceCommit()
+	}
+	return nil
+}
+
+// defragment rewrites the database if most of it is free pages. etcd syncs a copy and then renames it, so a power cut
+// leaves one of two complete files. If this fails, later writes still use the free pages.
+func (h *housekeeper) defragment() {
+	inUse := h.inUse()
+	if free := h.etcd.Server.Backend().Size() - inUse; free < max(inUse, 4*h.step) ||
+		time.Since(h.lastDefrag) < defragEvery {
+		return
+	}
+	h.lastDefrag = time.Now()
+	dir := h.etcd.Server.Cfg.SnapDir()
+	var disk unix.Statfs_t
+	if err := unix.Statfs(dir, &disk); err != nil || int64(disk.Bavail)*int64(disk.Bsize) < inUse*5/4+logRoom {
+		h.log.Debug("the disk has no room to defragment the store", "error", err)
+		return
+	}
+	// The log's files stay until the rename is durable: the old database would need them.
+	h.stopPurging()
+	defer h.startPurging()
+	err := h.etcd.Server.Defragment()
+	if err == nil {
+		err = syncDir(dir)
+	}
+	if err != nil {
+		h.log.Warn("defragmenting the store failed; its file stays larger than necessary", "error", err)
+	}
+}
+
+func syncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("sync the database's folder: %w", err)
+	}
+	defer d.Close()
+	return d.Sync()
+}
+
+// startPurging removes the files of the log that etcd has released, until stopPurging.
+func (s *Store) startPurging() {
+	stop := make(chan struct{})
+	server := s.etcd.Server
+	done, failed := fileutil.PurgeFileWithDoneNotify(server.Logger(), server.Cfg.WALDir(), "wal", 2, purgeEvery, stop)
+	s.stopPurging = func() {
+		close(stop)
+		<-done
+		select {
+		case err := <-failed:
+			s.log.Warn("removing old files of the store's log failed", "error", err)
+		default:
+		}
+	}
+}
