@@ -47,7 +47,7 @@ func NewMachine(t testing.TB) *Machine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &Machine{World: &World{World: netnstest.New(t), Minato: minato, dir: dir,
+	m := &Machine{World: &World{Minato: minato, dir: dir,
 		Name: fmt.Sprintf("%s%d-%02d", namePrefix, os.Getpid(), serial.Add(1))}}
 	m.image, m.mountPoint = filepath.Join(m.dir, "disk"), filepath.Join(m.dir, "mnt")
 	m.StateDir = filepath.Join(m.mountPoint, "state")
@@ -55,9 +55,6 @@ func NewMachine(t testing.TB) *Machine {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if t.Failed() {
-			m.report(t)
-		}
 		m.halt(t)
 		for _, file := range m.cniResults() {
 			_ = os.Remove(file) // gone is as good
@@ -66,6 +63,7 @@ func NewMachine(t testing.TB) *Machine {
 			t.Error(err)
 		}
 	})
+	m.newHost(t)
 	m.format(t)
 	return m
 }
@@ -112,7 +110,7 @@ func (m *Machine) Boot(t testing.TB) {
 			t.Fatal(err)
 		}
 	}
-	m.World.World = netnstest.New(t) // a host without the links, routes and rules of the instance
+	m.newHost(t)
 	m.mount(t)
 }
 
@@ -120,8 +118,23 @@ func (m *Machine) Boot(t testing.TB) {
 func (m *Machine) Reinstall(t testing.TB) {
 	t.Helper()
 	m.halt(t)
-	m.World.World = netnstest.New(t)
+	m.newHost(t)
 	m.format(t)
+}
+
+// newHost gives the machine a network without the links, routes and rules of the instance.
+func (m *Machine) newHost(t testing.TB) {
+	host := netnstest.New(t)
+	m.World.World = host
+	t.Cleanup(func() { // before the host's namespace is deleted
+		if m.World.World != host {
+			return
+		}
+		if t.Failed() {
+			m.report(t)
+		}
+		m.killAll(t)
+	})
 }
 
 func (m *Machine) format(t testing.TB) {
@@ -161,6 +174,10 @@ func (m *Machine) halt(t testing.TB) {
 	m.killAll(t)
 	m.removeShimSockets()
 	(&World{Name: m.Name, StateDir: m.mountPoint}).scrub(t) // it unmounts the disk before it removes folders
+	// The kernel detaches the loop device when its last user is gone. The space of the file must not wait for that.
+	if err := os.Truncate(m.image, 0); err != nil && !errors.Is(err, os.ErrNotExist) {
+		t.Error(err)
+	}
 }
 
 // removeShimSockets removes the sockets of the instance's shims from the folder that all containerds share.
