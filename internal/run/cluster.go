@@ -241,6 +241,7 @@ func (u *up) startControl(pods func(context.Context) *kube.Pods) error {
 		return err
 	}
 	loader := &unpack.Loader{Store: u.images, Runtime: unpacked, Log: u.opt.Log,
+		RemoveDamaged: u.containerd.RemoveDamaged,
 		Loaded: func(refs []string) {
 			for _, n := range u.fleet.Nodes {
 				n.Kubelet.ImagesLoaded(refs)

@@ -36,10 +36,14 @@ type Daemon struct {
 	files      files
 	cancel     context.CancelFunc
 	supervised sync.WaitGroup
+
+	layers  sync.Mutex // held while layers are checked or synced
+	checked bool       // the last RemoveDamaged succeeded, so layers without syncedLabel are new; guarded by layers
 }
 
 // Start adopts the instance's containerd if it is running, and starts it otherwise. It returns when the CRI is ready.
-// Until Close or Stop, containerd is restarted whenever it exits. ctx limits only the start.
+// Until Close or Stop, containerd is restarted whenever it exits. ctx limits only the start. Images that a power cut
+// has damaged are removed.
 func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	v, err := installed(ctx)
 	if err != nil {
@@ -77,6 +81,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		"after", time.Since(start).Round(time.Millisecond))
 	d := &Daemon{cfg: cfg, files: f, cancel: cancel}
 	d.supervised.Go(func() { d.supervise(supervising, ended) })
+	d.repair(ctx)
 	return d, nil
 }
 
@@ -210,7 +215,8 @@ func (d *Daemon) supervise(ctx context.Context, ended <-chan struct{}) {
 // Images manages the images of a containerd.
 type Images = internalapi.ImageManagerService
 
-// CRI connects to containerd. The connections survive a restart of containerd. The caller must close them.
+// CRI connects to containerd. The connections survive a restart of containerd. The caller must close them. A pull
+// returns when the image is on the disk.
 func (d *Daemon) CRI(ctx context.Context) (internalapi.RuntimeService, internalapi.ImageManagerService, error) {
 	endpoint := "unix://" + d.files.socket
 	runtime, err := criclient.NewRemoteRuntimeService(ctx, endpoint, callTimeout, nil, false)
@@ -221,7 +227,7 @@ func (d *Daemon) CRI(ctx context.Context) (internalapi.RuntimeService, internala
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("connect to containerd: %w", err), runtime.Close(ctx))
 	}
-	return runtime, images, nil
+	return runtime, syncedImages{images, d}, nil
 }
 
 // Close ends the supervision, and leaves containerd and its containers running.

@@ -26,12 +26,12 @@ func (b blobs) has(h v1.Hash) bool {
 	return err == nil
 }
 
-// put stores the content of r, which must have the digest h. It does not read r if the blob exists.
+// put stores the content of r, which must have the digest h. It does not read r if the blob is whole.
 func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if h.Algorithm != "sha256" || strings.ContainsRune(h.Hex, filepath.Separator) {
 		return fmt.Errorf("unsupported digest %s", h)
 	}
-	if b.has(h) {
+	if got, err := b.digest(h); err == nil && got == h {
 		return nil
 	}
 	f, err := os.CreateTemp(string(b), "load-")
@@ -52,7 +52,7 @@ func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if got != h {
 		return fmt.Errorf("blob %s: the archive is damaged, its digest is %s", h, got)
 	}
-	if err := f.Close(); err != nil {
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
 	return os.Rename(f.Name(), b.path(h))

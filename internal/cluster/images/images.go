@@ -63,7 +63,7 @@ type Store struct {
 	loading sync.Mutex // held by Load, because sweep would remove the new blobs of another Load
 }
 
-// Open opens or creates the store in dir, and removes blobs that no image refers to.
+// Open opens or creates the store in dir, and removes damaged images, and blobs that no image refers to.
 func Open(dir string, log *slog.Logger) (*Store, error) {
 	s := &Store{dir: dir, blobs: blobs(filepath.Join(dir, "blobs", "sha256")), pushed: blobs(filepath.Join(dir, "pushed")),
 		log: log}
@@ -73,6 +73,9 @@ func Open(dir string, log *slog.Logger) (*Store, error) {
 	}
 	if err := os.WriteFile(filepath.Join(dir, "oci-layout"), []byte(`{"imageLayoutVersion":"1.0.0"}`), 0o600); err != nil {
 		return nil, fmt.Errorf("make the image store: %w", err)
+	}
+	if err := s.removeDamaged(); err != nil {
+		log.Warn("checking the loaded images failed", "error", err)
 	}
 	s.sweep()
 	return s, nil
@@ -111,6 +114,9 @@ func (s *Store) tag(ref string, d v1.Descriptor) (Image, error) {
 		if part.Digest != d.Digest {
 			obsolete = append(obsolete, Image{full, part.Digest.String()}.ByDigest())
 		}
+	}
+	if err := atomicfile.SyncDir(string(s.blobs)); err != nil { // the index must not get to the disk before its blobs
+		return Image{}, err
 	}
 	d.Annotations = map[string]string{refAnnotation: full}
 	return Image{full, d.Digest.String()}, s.replace(obsolete, d)

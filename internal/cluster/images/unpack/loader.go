@@ -23,9 +23,13 @@ type Loader struct {
 	Runtime internalapi.ImageManagerService
 	Loaded  func(refs []string) // called with the names of unpacked images, so that pods that wait for them start
 	Log     *slog.Logger
+
+	// RemoveDamaged checks unpacked images, and reports whether it has removed any, also others with the same layers.
+	RemoveDamaged func(ctx context.Context, refs []string) (bool, error)
 }
 
-// Run unpacks images that were loaded before this process began, because that may have been interrupted.
+// Run unpacks images that were loaded before this process began, because that may have been interrupted, and
+// repairs damaged ones.
 func (l *Loader) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		loaded, err := l.Store.List()
@@ -47,6 +51,13 @@ func (l *Loader) Run(ctx context.Context) error {
 
 func (l *Loader) unpack(ctx context.Context, loaded []images.Image) error {
 	err := Images(ctx, l.Runtime, loaded)
+	removed, checkErr := l.RemoveDamaged(ctx, names(loaded))
+	if removed {
+		if loaded, err = l.Store.List(); err == nil {
+			err = Images(ctx, l.Runtime, loaded)
+		}
+	}
+	err = errors.Join(err, checkErr)
 	var refs []string
 	for _, i := range loaded {
 		refs = append(refs, i.Ref, i.ByDigest())

@@ -1,0 +1,173 @@
+//go:build linux
+
+package containerd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/containerd/containerd/api/services/snapshots/v1"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+)
+
+// syncedLabel marks a layer whose files have reached the disk. Its value is the summary of these files.
+const syncedLabel = "minato/synced"
+
+// snapshot is an unpacked layer of an image, named by its chain ID, or the writable layer of a container or sandbox,
+// named by the ID of that.
+type snapshot struct {
+	*snapshots.Info
+	snapshotter string
+	client      snapshots.SnapshotsClient
+}
+
+// withSnapshots calls use with all snapshots of the CRI, and with the context that their methods need.
+func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []snapshot) error) error {
+	d.layers.Lock()
+	defer d.layers.Unlock()
+	conn, err := grpc.NewClient("unix://"+d.files.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io")
+	client := snapshots.NewSnapshotsClient(conn)
+	var all []snapshot
+	for _, snapshotter := range []string{"overlayfs", "native"} {
+		stream, err := client.List(ctx, &snapshots.ListSnapshotsRequest{Snapshotter: snapshotter})
+		for err == nil {
+			var part *snapshots.ListSnapshotsResponse
+			part, err = stream.Recv()
+			for _, info := range part.GetInfo() {
+				all = append(all, snapshot{info, snapshotter, client})
+			}
+		}
+		if !errors.Is(err, io.EOF) && status.Code(err) != codes.InvalidArgument { // the snapshotter is not loaded
+			return fmt.Errorf("list the layers: %w", err)
+		}
+	}
+	return use(ctx, all)
+}
+
+func (s snapshot) isLayer() bool { return s.Kind == snapshots.Kind_COMMITTED }
+
+func (s snapshot) synced() bool { return s.Labels[syncedLabel] != "" }
+
+// label sets syncedLabel. The empty value removes it.
+func (s snapshot) label(ctx context.Context, value string) error {
+	_, err := s.client.Update(ctx, &snapshots.UpdateSnapshotRequest{Snapshotter: s.snapshotter,
+		Info:       &snapshots.Info{Name: s.Name, Labels: map[string]string{syncedLabel: value}},
+		UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"labels." + syncedLabel}}})
+	return ignoreNotFound(err)
+}
+
+func (s snapshot) remove(ctx context.Context, name string) error {
+	_, err := s.client.Remove(ctx, &snapshots.RemoveSnapshotRequest{Snapshotter: s.snapshotter, Key: name})
+	return ignoreNotFound(err)
+}
+
+// ignoreNotFound is for calls about snapshots, which containerd's garbage collector can remove at any time.
+func ignoreNotFound(err error) error {
+	if status.Code(err) == codes.NotFound {
+		return nil
+	}
+	return err
+}
+
+// dir returns the folder of a layer. containerd tells it only in the mounts of a view.
+func (s snapshot) dir(ctx context.Context) (string, error) {
+	key := "minato-view-" + rand.Text()
+	view, err := s.client.View(ctx, &snapshots.ViewSnapshotRequest{Snapshotter: s.snapshotter, Key: key, Parent: s.Name})
+	if err != nil && strings.Contains(err.Error(), syscall.ENOENT.Error()) { // gRPC carries only the text
+		return "", fs.ErrNotExist
+	}
+	if err != nil {
+		return "", err
+	}
+	if err := s.remove(ctx, key); err != nil {
+		return "", err
+	}
+	for _, mount := range view.Mounts {
+		if mount.Type == "bind" {
+			return mount.Source, nil
+		}
+		for _, option := range mount.Options {
+			if dirs, ok := strings.CutPrefix(option, "lowerdir="); ok {
+				top, _, _ := strings.Cut(dirs, ":")
+				return top, nil
+			}
+		}
+	}
+	return "", fmt.Errorf("no folder in the mounts %v", view.Mounts)
+}
+
+// contents describes the files of a layer. A power cut leaves files missing, too short, or with blocks that were never
+// written, so the files need not be read.
+type contents struct {
+	inodes, bytes int64
+	space         int64 // on the disk, as containerd counts it, but without the savings of compression
+	unwritten     bool
+}
+
+func (c contents) summary() string { return fmt.Sprintf("%d files, %d bytes", c.inodes, c.bytes) }
+
+func (s snapshot) contents(ctx context.Context) (c contents, err error) {
+	dir, err := s.dir(ctx)
+	if err != nil {
+		return c, err
+	}
+	seen := map[uint64]bool{}
+	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		var file unix.Stat_t
+		if err = errors.Join(err, ctx.Err(), unix.Lstat(path, &file)); err != nil || seen[file.Ino] {
+			return err
+		}
+		seen[file.Ino] = true
+		c.inodes++
+		space := file.Blocks * 512
+		if file.Mode&unix.S_IFMT == unix.S_IFREG && file.Size > 0 {
+			const block = 4096
+			c.bytes += file.Size
+			c.unwritten = c.unwritten || space >= file.Size && hasHole(path, file.Size)
+			space = max(space, (file.Size+block-1)/block*block)
+		}
+		c.space += space
+		return nil
+	})
+	return c, err
+}
+
+// hasHole reports whether a part of a file was never written.
+func hasHole(path string, size int64) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	hole, err := f.Seek(0, unix.SEEK_HOLE)
+	return err == nil && hole < size
+}
+
+// whole reports whether a layer has all that was unpacked. Without syncedLabel, the only record of that is the disk
+// usage that containerd has measured.
+func (s snapshot) whole(ctx context.Context, c contents) (bool, error) {
+	if s.synced() {
+		return c.summary() == s.Labels[syncedLabel], nil
+	}
+	usage, err := s.client.Usage(ctx, &snapshots.UsageRequest{Snapshotter: s.snapshotter, Key: s.Name})
+	return !c.unwritten && c.inodes >= usage.GetInodes() && c.space >= usage.GetSize(), err
+}

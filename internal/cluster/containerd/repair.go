@@ -1,0 +1,251 @@
+//go:build linux
+
+package containerd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+
+	internalapi "k8s.io/cri-api/pkg/apis"
+	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"minato/internal/sys/atomicfile"
+)
+
+// containerd records a layer as unpacked while its files are only in the page cache, and never looks at them again.
+// So this file syncs and labels the layers after each pull, and checks the layers without the label at the start.
+
+// syncedImages is an image service whose pulls survive a power cut.
+type syncedImages struct {
+	Images
+	daemon *Daemon
+}
+
+func (s syncedImages) PullImage(ctx context.Context, image *cri.ImageSpec, auth *cri.AuthConfig,
+	sandbox *cri.PodSandboxConfig) (string, error) {
+	ref, err := s.Images.PullImage(ctx, image, auth, sandbox)
+	if err != nil {
+		return "", err
+	}
+	if err := s.daemon.withSnapshots(ctx, s.daemon.syncNew); err != nil {
+		return "", fmt.Errorf("write the image to the disk: %w", err)
+	}
+	return ref, nil
+}
+
+// syncNew writes the layers without syncedLabel to the disk.
+func (d *Daemon) syncNew(ctx context.Context, all []snapshot) error {
+	if !d.checked { // a label would hide the damage of an older layer
+		return atomicfile.SyncFilesystem(d.files.root)
+	}
+	found := map[snapshot]contents{}
+	for _, s := range all {
+		if !s.isLayer() || s.synced() {
+			continue
+		}
+		if c, err := s.contents(ctx); err == nil {
+			found[s] = c
+		} else if ignoreNotFound(err) != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return d.sync(ctx, found)
+}
+
+// sync writes layers to the disk, and then labels them.
+func (d *Daemon) sync(ctx context.Context, layers map[snapshot]contents) error {
+	if len(layers) == 0 {
+		return nil
+	}
+	if err := atomicfile.SyncFilesystem(d.files.root); err != nil {
+		return err
+	}
+	for s, c := range layers {
+		if err := s.label(ctx, c.summary()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RemoveDamaged checks the layers of the images with these references, and all layers that may not have reached the
+// disk. It removes damaged layers with their images and containers, so that the next pull unpacks them again, and
+// reports whether it found any. The other layers are on the disk afterwards.
+func (d *Daemon) RemoveDamaged(ctx context.Context, refs []string) (found bool, err error) {
+	runtime, images, err := d.CRI(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer runtime.Close(ctx)
+	defer images.Close(ctx)
+	err = d.withSnapshots(ctx, func(ctx context.Context, all []snapshot) error {
+		named, err := layersOf(ctx, images, refs, all)
+		if err != nil {
+			return err
+		}
+		damaged, err := d.check(ctx, all, named)
+		if found = len(damaged) > 0; found {
+			err = errors.Join(err, d.discard(ctx, runtime, images, withChildren(damaged, all)))
+		}
+		d.checked = err == nil
+		return err
+	})
+	if err != nil {
+		return found, fmt.Errorf("check the unpacked images: %w", err)
+	}
+	return found, nil
+}
+
+// check returns the damaged ones among the named layers and those without syncedLabel, and syncs the others.
+func (d *Daemon) check(ctx context.Context, all []snapshot, named map[string]bool) (damaged []snapshot, err error) {
+	var errs []error
+	good := map[snapshot]contents{}
+	for _, s := range all {
+		if !s.isLayer() || s.synced() && !named[s.Name] {
+			continue
+		}
+		whole := false
+		c, err := s.contents(ctx)
+		if err == nil {
+			whole, err = s.whole(ctx, c)
+		}
+		switch {
+		case err != nil && !errors.Is(err, fs.ErrNotExist):
+			errs = append(errs, ignoreNotFound(err))
+		case !whole:
+			damaged = append(damaged, s)
+			errs = append(errs, s.label(ctx, "")) // the next check finds it again if its removal fails
+		case !s.synced():
+			good[s] = c
+		}
+	}
+	return damaged, errors.Join(append(errs, d.sync(ctx, good))...)
+}
+
+// layersOf returns the names of all layers of some images.
+func layersOf(ctx context.Context, images Images, refs []string, all []snapshot) (map[string]bool, error) {
+	parents, names := map[string]string{}, map[string]bool{}
+	for _, s := range all {
+		parents[s.Name] = s.Parent
+	}
+	for _, ref := range refs {
+		name, err := topLayer(ctx, images, ref)
+		if err != nil {
+			return nil, err
+		}
+		for ; name != ""; name = parents[name] {
+			names[name] = true
+		}
+	}
+	return names, nil
+}
+
+// topLayer returns the name of the last layer of an image, or "" if containerd does not have the image.
+func topLayer(ctx context.Context, images Images, ref string) (string, error) {
+	response, err := images.ImageStatus(ctx, &cri.ImageSpec{Image: ref}, true)
+	if err != nil || response.Image == nil {
+		return "", err
+	}
+	var info struct{ ChainID string }
+	if err := json.Unmarshal([]byte(response.Info["info"]), &info); err != nil {
+		return "", fmt.Errorf("read the layers of %s: %w", ref, err)
+	}
+	return info.ChainID, nil
+}
+
+// withChildren returns some snapshots and all that are built on them, each after its children.
+func withChildren(some, all []snapshot) (ordered []snapshot) {
+	seen := map[snapshot]bool{}
+	var visit func(snapshot)
+	visit = func(s snapshot) {
+		if seen[s] {
+			return
+		}
+		seen[s] = true
+		for _, child := range all {
+			if child.Parent == s.Name && child.snapshotter == s.snapshotter {
+				visit(child)
+			}
+		}
+		ordered = append(ordered, s)
+	}
+	for _, s := range some {
+		visit(s)
+	}
+	return ordered
+}
+
+// discard removes snapshots in the given order. Their images go first, so that no new container uses them.
+func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService, images Images,
+	ordered []snapshot) error {
+	goes := func(name string) bool {
+		return slices.ContainsFunc(ordered, func(s snapshot) bool { return s.Name == name })
+	}
+	present, err := images.ListImages(ctx, nil)
+	errs := []error{err}
+	for _, image := range present {
+		top, err := topLayer(ctx, images, image.Id)
+		if goes(top) {
+			d.cfg.Log.Warn("an unpacked image is damaged, as by a power cut; removing it to unpack it again",
+				"image", slices.Concat(image.RepoTags, image.RepoDigests))
+			err = images.RemoveImage(ctx, &cri.ImageSpec{Image: image.Id})
+		}
+		errs = append(errs, err)
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err // an image without its layers would never be pulled again
+	}
+	containers, err := runtime.ListContainers(ctx, nil)
+	errs = append(errs, err)
+	for _, c := range containers {
+		if goes(c.Id) {
+			errs = append(errs, runtime.RemoveContainer(ctx, c.Id))
+		}
+	}
+	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
+	errs = append(errs, err)
+	for _, s := range sandboxes {
+		if goes(s.Id) {
+			errs = append(errs, runtime.StopPodSandbox(ctx, s.Id), runtime.RemovePodSandbox(ctx, s.Id))
+		}
+	}
+	for _, s := range ordered {
+		errs = append(errs, s.remove(ctx, s.Name))
+	}
+	return errors.Join(errs...)
+}
+
+// repair removes what a power cut has damaged. An error is only logged, because other pods can still run.
+func (d *Daemon) repair(ctx context.Context) {
+	results := d.removeBrokenResults(ctx)
+	_, err := d.RemoveDamaged(ctx, nil)
+	if err := errors.Join(results, err); err != nil {
+		d.cfg.Log.Warn("looking for the damage of a power cut failed", "error", err)
+	}
+}
+
+// removeBrokenResults removes the results of our sandboxes that libcni cannot read. It does not sync them, and cannot
+// detach a sandbox whose result is empty.
+func (d *Daemon) removeBrokenResults(ctx context.Context) error {
+	runtime, images, err := d.CRI(ctx)
+	if err != nil {
+		return err
+	}
+	defer runtime.Close(ctx)
+	defer images.Close(ctx)
+	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
+	errs := []error{err}
+	for _, s := range sandboxes {
+		for _, file := range glob(cniResults, "*-"+s.Id+"-*") { // NETWORK-ID-INTERFACE
+			if data, err := os.ReadFile(file); err == nil && !json.Valid(data) {
+				errs = append(errs, os.Remove(file))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
