@@ -27,12 +27,17 @@ func checkLog(data string, log *zap.Logger) error {
 	if err != nil {
 		return err
 	}
-	logged, err := loggedIndex(folder, log)
+	logged, committed, err := loggedIndex(folder, log)
 	if err != nil {
 		return err
 	}
 	if logged < saved {
 		return fmt.Errorf("the log ends with entry %d, the database has entry %d", logged, saved)
+	}
+	if saved == 0 && logged <= 1 && committed == 0 {
+		// A power cut ended the first start before entry 1, which adds the only member, was committed. Nobody could be
+		// elected. Without a log etcd starts anew, and removes wal.tmp.
+		return errors.Join(os.RemoveAll(folder+".tmp"), os.Rename(folder, folder+".tmp"))
 	}
 	return nil
 }
@@ -69,10 +74,10 @@ func savedIndex(file string) (index uint64, err error) {
 	return index, err
 }
 
-func loggedIndex(folder string, log *zap.Logger) (uint64, error) {
+func loggedIndex(folder string, log *zap.Logger) (last, committed uint64, err error) {
 	snapshots, err := wal.ValidSnapshotEntries(log, folder)
 	if err != nil {
-		return 0, fmt.Errorf("read the log: %w", err)
+		return 0, 0, fmt.Errorf("read the log: %w", err)
 	}
 	var newest walpb.Snapshot
 	if len(snapshots) > 0 {
@@ -80,15 +85,15 @@ func loggedIndex(folder string, log *zap.Logger) (uint64, error) {
 	}
 	w, err := wal.OpenForRead(log, folder, newest)
 	if err != nil {
-		return 0, fmt.Errorf("read the log: %w", err)
+		return 0, 0, fmt.Errorf("read the log: %w", err)
 	}
 	defer w.Close()
-	_, _, entries, err := w.ReadAll()
+	_, state, entries, err := w.ReadAll()
 	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) { // an unfinished write, which was never acknowledged
-		return 0, fmt.Errorf("read the log: %w", err)
+		return 0, 0, fmt.Errorf("read the log: %w", err)
 	}
 	if len(entries) == 0 {
-		return newest.Index, nil
+		return newest.Index, state.Commit, nil
 	}
-	return entries[len(entries)-1].Index, nil
+	return entries[len(entries)-1].Index, state.Commit, nil
 }
