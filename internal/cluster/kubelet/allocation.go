@@ -14,6 +14,8 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
+
+	"minato/internal/sys/atomicfile"
 )
 
 // allocation is the CPU and memory that the node has allocated to a pod. It differs from the specification while a
@@ -75,7 +77,7 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 // load reads the allocation that an earlier process has saved.
 func (r *podResizer) load(pod *v1.Pod, runtime *kubecontainer.PodStatus) error {
 	data, err := os.ReadFile(r.file)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(data) == 0 { // earlier versions did not sync the file
 		return r.infer(pod, runtime)
 	}
 	a := new(allocation)
@@ -114,11 +116,7 @@ func (r *podResizer) save(a *allocation) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(os.MkdirAll(filepath.Dir(r.file), 0o750), os.WriteFile(r.file+".new", data, 0o600))
-	if err == nil {
-		err = os.Rename(r.file+".new", r.file)
-	}
-	if err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(r.file), 0o750), atomicfile.Write(r.file, data)); err != nil {
 		return fmt.Errorf("save the pod's allocated resources: %w", err)
 	}
 	r.allocation.Store(a)

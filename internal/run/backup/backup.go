@@ -22,6 +22,7 @@ import (
 	"minato/internal/cluster/apiserver/store"
 	"minato/internal/cluster/folders"
 	"minato/internal/run/instance"
+	"minato/internal/sys/atomicfile"
 )
 
 // format is the version of the file format.
@@ -204,6 +205,9 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	if err := beside.Save(head.Config); err != nil {
 		return head, err
 	}
+	if err := atomicfile.SyncFilesystem(inst.StateDir); err != nil { // before the old state is removed
+		return head, err
+	}
 	names := []string{"etcd", "pki", "ingress-default.pem", "instance.json"}
 	for _, n := range head.Config.Nodes {
 		names = append(names, filepath.Join("nodes", n.Name, "manifests"))
@@ -214,7 +218,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 		}
 	}
 	head.Empty, err = folders.Dir(inst.VolumesDir()).Restore(head.Volumes)
-	return head, err
+	return head, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
 
 // fill writes a backup into an empty state folder.

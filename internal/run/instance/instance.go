@@ -135,7 +135,9 @@ func (i Instance) MakeDirs() error {
 		if len(entries) > 0 {
 			return fmt.Errorf("%s contains %s, which is not minato's; choose another --state-dir", i.StateDir, entries[0].Name())
 		}
-		if err := os.WriteFile(i.inState(marker), []byte(i.Name+"\n"), 0o600); err != nil {
+		// Only the name of the marker matters. After a power cut, it must be there if any other file is.
+		err = os.WriteFile(i.inState(marker), []byte(i.Name+"\n"), 0o600)
+		if err := errors.Join(err, atomicfile.SyncDir(i.StateDir)); err != nil {
 			return fmt.Errorf("mark the state folder: %w", err)
 		}
 	}
