@@ -222,6 +222,8 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 
 // repair removes what a power cut has damaged. An error is only logged, because other pods can still run.
 func (d *Daemon) repair(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveDamaged does the rest
+	defer cancel()
 	results := d.removeBrokenResults(ctx)
 	_, err := d.RemoveDamaged(ctx, nil)
 	if err := errors.Join(results, err); err != nil {

@@ -31,10 +31,14 @@ type Loader struct {
 // Run unpacks images that were loaded before this process began, because that may have been interrupted, and
 // repairs damaged ones.
 func (l *Loader) Run(ctx context.Context) error {
-	for ctx.Err() == nil {
+	for first := true; ctx.Err() == nil; first = false {
 		loaded, err := l.Store.List()
 		if err == nil {
-			err = l.unpack(ctx, loaded)
+			var check []string
+			if first { // an image that can never be unpacked must not cause a check of all files at every attempt
+				check = names(loaded)
+			}
+			err = l.unpack(ctx, loaded, check)
 		}
 		if err == nil {
 			<-ctx.Done()
@@ -49,9 +53,10 @@ func (l *Loader) Run(ctx context.Context) error {
 	return nil
 }
 
-func (l *Loader) unpack(ctx context.Context, loaded []images.Image) error {
+// unpack unpacks loaded images, and repairs those that check names.
+func (l *Loader) unpack(ctx context.Context, loaded []images.Image, check []string) error {
 	err := Images(ctx, l.Runtime, loaded)
-	removed, checkErr := l.RemoveDamaged(ctx, names(loaded))
+	removed, checkErr := l.RemoveDamaged(ctx, check)
 	if removed {
 		if loaded, err = l.Store.List(); err == nil {
 			err = Images(ctx, l.Runtime, loaded)
@@ -79,13 +84,13 @@ func (l *Loader) Load(ctx context.Context, r io.Reader) ([]string, error) {
 		return nil, fmt.Errorf("store the archive: %w", err)
 	}
 	loaded, err := l.Store.Load(ctx, f.Name())
-	return names(loaded), errors.Join(err, l.unpack(ctx, loaded))
+	return names(loaded), errors.Join(err, l.unpack(ctx, loaded, names(loaded)))
 }
 
 // Pushed unpacks an image that has arrived at the registry of the store. If that fails, the runtime pulls the image
 // when a pod needs it.
 func (l *Loader) Pushed(ctx context.Context, image images.Image) {
-	if err := l.unpack(ctx, []images.Image{image}); err != nil {
+	if err := l.unpack(ctx, []images.Image{image}, []string{image.Ref}); err != nil {
 		l.Log.Warn("unpacking a pushed image failed", "image", image.Ref, "error", err)
 	}
 }
