@@ -9,12 +9,14 @@ import (
 	"net"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"minato/internal/cli/doctor"
 	"minato/internal/run"
 	"minato/internal/run/instance"
+	"minato/internal/run/progress"
 )
 
 func doctorCommand(o *options) *cobra.Command {
@@ -88,11 +90,13 @@ func examine(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.W
 
 // checkMachine fails if the instance cannot start. The first start runs all checks, later ones only the quick ones.
 func checkMachine(ctx context.Context, inst instance.Instance, cfg instance.Config) error {
-	host, want := examine(inst, cfg)
-	if _, exists, err := inst.Load(); err == nil && exists {
-		return doctor.Err(doctor.Quick(ctx, host, want))
-	}
-	return doctor.Err(doctor.Run(ctx, host, want))
+	return progress.Limit("the checks of `minato doctor`", 2*time.Minute, func() error {
+		host, want := examine(inst, cfg)
+		if _, exists, err := inst.Load(); err == nil && exists {
+			return doctor.Err(doctor.Quick(ctx, host, want))
+		}
+		return doctor.Err(doctor.Run(ctx, host, want))
+	})
 }
 
 // running reports whether a process serves the instance's control socket.

@@ -13,11 +13,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"minato/internal/run"
 	"minato/internal/run/instance"
+	"minato/internal/run/progress"
 	"minato/internal/run/teardown"
 )
 
@@ -110,6 +112,20 @@ func detach(ctx context.Context, inst instance.Instance, args []string, stderr i
 		return fmt.Errorf("start in the background: %w", err)
 	}
 	w.Close()
+	if err := awaitStart(ctx, cmd, r, detachLimit, stderr); err != nil {
+		return fmt.Errorf("%w (log: %s)", err, inst.LogFile())
+	}
+	return nil
+}
+
+// detachLimit ends a background start that does not even notice its own, shorter limits.
+const detachLimit = 30 * time.Minute
+
+// awaitStart copies the progress of a background process from the pipe r until the process is ready or has failed.
+func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Duration, stderr io.Writer) error {
+	if err := r.SetReadDeadline(time.Now().Add(limit)); err != nil {
+		return fmt.Errorf("limit the wait for the start: %w", err)
+	}
 	stop := context.AfterFunc(ctx, func() { // pass on the signal that this command has received
 		signal := syscall.SIGTERM
 		if context.Cause(ctx) == errInterrupted {
@@ -120,19 +136,22 @@ func detach(ctx context.Context, inst instance.Instance, args []string, stderr i
 	defer stop()
 	ended, failure, err := copyProgress(stderr, r)
 	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return errors.Join(fmt.Errorf("gave up waiting for the start after %v, and killed the background process", limit),
+			cmd.Process.Kill())
 	case err != nil:
 		return fmt.Errorf("read the progress: %w", err)
 	case ended && failure == "" && ctx.Err() == nil:
 		return cmd.Process.Release()
 	}
-	err = cmd.Wait()
+	err = progress.Limit("the background process to end", time.Minute, cmd.Wait)
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case !ended:
-		return fmt.Errorf("the instance ended before it was ready: %w (log: %s)", err, inst.LogFile())
+		return fmt.Errorf("the instance ended before it was ready: %w", err)
 	}
-	return fmt.Errorf("%s (log: %s)", failure, inst.LogFile())
+	return errors.New(failure)
 }
 
 // copyProgress copies the progress messages until progressEnd, and returns the error that follows, if any. ended is

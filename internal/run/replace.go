@@ -49,15 +49,14 @@ func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err err
 // succeed lets the replaced process end, once everything that it served is served here. A node that learns nothing new
 // does not count.
 func (u *up) succeed() error {
-	const limit = 5 * time.Minute
-	late := time.After(limit)
+	late := time.After(waitLimit)
 	for _, n := range u.fleet.Nodes {
 		for !n.View.Frozen() && !n.Services.Settled() {
 			select {
 			case <-u.Context().Done():
 				return context.Cause(u.Context())
 			case <-late:
-				return fmt.Errorf("gave up waiting for the Ingress proxy of node %s after %v; see %s", n.Name, limit,
+				return fmt.Errorf("gave up waiting for the Ingress proxy of node %s after %v; see %s", n.Name, waitLimit,
 					u.inst.LogFile())
 			case <-time.After(10 * time.Millisecond):
 			}

@@ -19,6 +19,7 @@ import (
 	"log/slog"
 	"net"
 	"sync/atomic"
+	"time"
 
 	"minato/internal/apply/status"
 	"minato/internal/cluster/apiserver"
@@ -37,6 +38,9 @@ import (
 	"minato/internal/sys/heap"
 	"minato/internal/text/plural"
 )
+
+// waitLimit ends a wait of the start that should take seconds, even on a slow board.
+const waitLimit = 5 * time.Minute
 
 // Owner is the user to whom the control socket and the kubeconfig belong.
 type Owner struct{ UID, GID int }
@@ -117,7 +121,9 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		}
 		failed = true
 		u.End()
-		u.Finish()
+		if late := progress.Limit("the cleanup", waitLimit, func() error { u.Finish(); return nil }); late != nil {
+			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, late, inst.Name)
+		}
 		u.sockets.Close()
 		if replaced {
 			u.Say("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
@@ -149,12 +155,12 @@ func (u *up) start() error {
 	}
 	others := make(chan error, 2)
 	go func() { others <- u.Step("containerd", u.startRuntime) }()
-	go func() { others <- u.probe() }()
+	go func() { others <- progress.Limit("the search for used LAN addresses", waitLimit, u.probe) }()
 	err := u.Step("Kubernetes API", u.startAPI)
 	if err := errors.Join(err, <-others, <-others); err != nil {
 		return err
 	}
-	if err := u.startCluster(); err != nil {
+	if err := progress.Limit("the kubelets and controllers to start", waitLimit, u.startCluster); err != nil {
 		return err
 	}
 	err = u.Step("nodes ready", func() error { return u.fleet.AwaitReady(u.Context(), u.Progress) })
@@ -165,7 +171,7 @@ func (u *up) start() error {
 		return err
 	}
 	u.Run("free memory", heap.ReturnWhenIdle)
-	if err := u.writeKubeconfig(); err != nil {
+	if err := progress.Limit("the kubeconfig to be written", waitLimit, u.writeKubeconfig); err != nil {
 		return err
 	}
 	if warning, _ := u.api.Load().CheckCertificates(); warning != "" {

@@ -42,19 +42,25 @@ func (p *Progress) Say(format string, a ...any) {
 func (p *Progress) Step(name string, f func() error) error {
 	start := time.Now()
 	slow := time.AfterFunc(patience, func() { p.Say("  waiting for %s ...", name) })
-	done := make(chan error, 1)
-	go func() { done <- f() }()
-	var err error
-	select {
-	case err = <-done:
-	case <-time.After(p.limit):
-		err = fmt.Errorf("gave up waiting for %s after %v", name, p.limit)
-	}
+	err := Limit(name, p.limit, f)
 	slow.Stop()
 	if err == nil {
 		p.Say("  %-28s %s", name, time.Since(start).Round(time.Millisecond))
 	}
 	return err
+}
+
+// Limit runs f without a word. If f hangs, Limit returns an error and leaves f running, so the caller must end the
+// command.
+func Limit(name string, limit time.Duration, f func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(limit):
+		return fmt.Errorf("gave up waiting for %s after %v", name, limit)
+	}
 }
 
 // Took returns the time since the start.
