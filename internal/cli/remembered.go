@@ -75,6 +75,9 @@ func flagsOf(c instance.Config) (flags []string) {
 	add("proxy-protocol", commaList(c.Ingress.ProxyProtocol))
 	add("lan-access", fmt.Sprint(c.LANAccess))
 	add("registry-port", fmt.Sprint(c.RegistryPort))
+	if c.CertificateLifetime != 0 {
+		add("certificate-lifetime", c.CertificateLifetime.String())
+	}
 	add("kubeconfig", c.Kubeconfig)
 	return flags
 }

@@ -164,6 +164,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"serve an image registry at localhost:PORT, for docker push and development tools (default: none)")
 	fl.Var(oneValue(&f.cfg.Kubeconfig, "", flagfile.FilePath), "kubeconfig",
 		"add the cluster to this kubeconfig (default $KUBECONFIG or ~/.kube/config)")
+	fl.Var(oneValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
+		"how long the cluster's certificates last, such as 720h; they are renewed after half of it (default: two years)")
 	fl.Var(oneValue(&f.logLevel, "info", parseLevel), "log-level",
 		"least severe messages to log: debug, info, warn or error")
 	return c
@@ -246,6 +248,7 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("proxy-protocol"), &want.Ingress.ProxyProtocol, f.cfg.Ingress.ProxyProtocol)
 	set(given("lan-access"), &want.LANAccess, f.cfg.LANAccess)
 	set(given("registry-port"), &want.RegistryPort, f.cfg.RegistryPort)
+	set(given("certificate-lifetime"), &want.CertificateLifetime, f.cfg.CertificateLifetime)
 	set(want.Kubeconfig == "" || given("kubeconfig"), &want.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
 	set(given("ip-family") || len(want.Families) == 0, &want.Families, f.cfg.Families)
 	want.Families = slices.Clone(want.Families)
@@ -320,6 +323,15 @@ func parseServer(text string) (netip.AddrPort, error) {
 		err = errors.New("must be ADDRESS or ADDRESS:PORT")
 	}
 	return server, err
+}
+
+// parseLifetime parses the lifetime of certificates. An empty text restores the default.
+func parseLifetime(text string) (time.Duration, error) {
+	d, err := time.ParseDuration(text)
+	if text != "" && (err != nil || d < 10*time.Second || d > 87600*time.Hour) {
+		return 0, errors.New("must be a duration from 10s to 87600h (ten years), such as 720h")
+	}
+	return d, nil
 }
 
 func parseLevel(text string) (level slog.Level, err error) {

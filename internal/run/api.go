@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"time"
 
 	"minato/internal/cluster/apiserver"
 	"minato/internal/cluster/kubeconfig"
@@ -27,6 +26,7 @@ func (u *up) startAPI() error {
 		Advertise:    u.apiAddr(),
 		ServiceCIDRs: u.cfg.ServiceCIDRs(), DNSAddrs: u.cfg.DNSAddrs(), ClusterDomain: u.cfg.ClusterDomain,
 		NodePorts: apiserver.PortRange{First: 30000, Last: 32767}, Dial: u.dial, Log: u.opt.Log,
+		CertificateLifetime: u.cfg.CertificateLifetime, Notice: func(text string) { u.Say("  warning: %s", text) },
 	})
 	if err != nil {
 		return err
@@ -34,8 +34,7 @@ func (u *up) startAPI() error {
 	u.api.Store(api)
 	u.Run("size of the store", u.reportStore)
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
-	const limit = 5 * time.Minute
-	ctx, cancel := context.WithTimeoutCause(u.Context(), limit, fmt.Errorf("gave up after %v", limit))
+	ctx, cancel := context.WithTimeoutCause(u.Context(), waitLimit, fmt.Errorf("gave up after %v", waitLimit))
 	defer cancel()
 	return api.Ready(ctx)
 }

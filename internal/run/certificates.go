@@ -22,6 +22,9 @@ func (u *up) followCertificates(ctx context.Context) error {
 		} else if warning != "" {
 			found = append(found, status.Finding{Part: "certificates", Text: warning})
 		}
+		for _, warning := range api.ExpiringClients() {
+			found = append(found, status.Finding{Part: "certificates", Text: warning})
+		}
 		if cert, key := api.Admin(); !bytes.Equal(cert, written) {
 			err := kubeconfig.Refresh(u.inst.Kubeconfig(), u.inst.KubeContext(), cert, key)
 			if u.cfg.Kubeconfig != "" {
@@ -31,7 +34,7 @@ func (u *up) followCertificates(ctx context.Context) error {
 				written = cert
 			} else {
 				pause = 10 * time.Second
-				found = append(found, status.Finding{Part: "certificates", Broken: true,
+				found = append(found, status.Finding{Part: "certificates",
 					Text: "a kubeconfig lacks the renewed certificate: " + err.Error()})
 			}
 		}

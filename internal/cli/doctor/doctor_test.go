@@ -143,7 +143,7 @@ func TestFindings(t *testing.T) {
 		{"few open files", func(f *fake) { f.openFiles = 1024 }, "limits", Warn, "1024 open files", "ulimit -Hn"},
 		{"few inotify instances", func(f *fake) { f.files["/proc/sys/fs/inotify/max_user_instances"] = "64\n" }, "limits",
 			Warn, "64 inotify", "max_user_instances=512"},
-		{"a clock without battery", func(f *fake) { f.now = time.Date(1970, 1, 1, 0, 0, 9, 0, time.UTC) }, "clock", Fail,
+		{"a clock without battery", func(f *fake) { f.now = time.Date(1970, 1, 1, 0, 0, 9, 0, time.UTC) }, "clock", Warn,
 			"1970-01-01", "set the clock"},
 		{"a clock that nobody keeps", func(f *fake) { f.unsynced = true }, "clock", Warn, "not synchronized", "set-ntp"},
 		{"forwarding that cannot be set", func(f *fake) {

@@ -176,20 +176,21 @@ func limits(_ context.Context, s System, _ Want) (Finding, error) {
 }
 
 // clock compares the time with the instance's CA certificate, if it exists. On a board without a battery, the clock may
-// start in the past. All certificates are then not yet valid, which is hard to diagnose.
+// start in the past. The cluster runs then, but the certificates of registries are not yet valid.
 func clock(_ context.Context, s System, w Want) (Finding, error) {
 	now := s.Now()
-	const set = "set the clock: timedatectl set-ntp true, or date -s"
+	const set = "image pulls and older copies of the kubeconfig can fail; " +
+		"set the clock: timedatectl set-ntp true, or date -s"
 	if b, err := s.ReadFile(filepath.Join(w.StateDir, "pki", "ca.pem")); err == nil {
 		if p, _ := pem.Decode(b); p != nil {
 			if ca, err := x509.ParseCertificate(p.Bytes); err == nil && now.Before(ca.NotBefore) {
-				return fail(set, "%s is before the instance was made, %s", now.UTC().Format(time.DateTime),
+				return warn(set, "%s is before the instance was made, %s", now.UTC().Format(time.DateTime),
 					ca.NotBefore.UTC().Format(time.DateTime))
 			}
 		}
 	}
 	if now.Year() < 2025 {
-		return fail(set, "%s", now.UTC().Format(time.DateTime))
+		return warn(set, "%s is in the past", now.UTC().Format(time.DateTime))
 	}
 	synchronized, err := s.Synchronized()
 	if err != nil {

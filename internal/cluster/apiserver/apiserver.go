@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -24,11 +23,10 @@ import (
 
 	"minato/internal/cluster/apiserver/kubeversion"
 	"minato/internal/cluster/apiserver/metrics"
-	"minato/internal/cluster/apiserver/pki"
 	"minato/internal/cluster/apiserver/store"
 )
 
-// Config configures the API. All fields but CertificateLifetime must be set.
+// Config configures the API. All fields but the last two must be set.
 type Config struct {
 	// Dir is the state folder of the instance. It contains the folders etcd and pki.
 	Dir string
@@ -51,6 +49,8 @@ type Config struct {
 	Log  *slog.Logger
 	// CertificateLifetime is how long new certificates last; zero means two years.
 	CertificateLifetime time.Duration
+	// Notice tells the user that Start has changed the certificate authority. The log has the same text.
+	Notice func(text string)
 }
 
 // PortRange is a range of ports that includes First and Last.
@@ -115,18 +115,10 @@ func (s *Server) start(ctx context.Context) error {
 	if err := setFeatures(); err != nil {
 		return err
 	}
-	authority, err := pki.Open(filepath.Join(s.cfg.Dir, "pki"))
-	if err != nil {
+	var err error
+	if s.Credentials, err = openCredentials(s.cfg); err != nil {
 		return err
 	}
-	proxies, err := pki.Open(filepath.Join(s.cfg.Dir, "pki", "front-proxy"))
-	if err != nil {
-		return err
-	}
-	if lifetime := s.cfg.CertificateLifetime; lifetime != 0 {
-		authority.Lifetime, proxies.Lifetime = lifetime, lifetime
-	}
-	s.Credentials = &Credentials{pki: authority, proxyPKI: proxies, serving: &servingCertificate{pki: authority}}
 	if s.store, err = startStore(ctx, s.cfg); err != nil {
 		return err
 	}

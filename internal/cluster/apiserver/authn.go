@@ -49,7 +49,7 @@ func (t tokens) audiences() authenticator.Audiences { return authenticator.Audie
 // authenticate identifies users by client certificate or ServiceAccount token. A request with neither comes from
 // system:anonymous. A request with an invalid token is refused.
 func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kubernetes.Interface,
-	inf informers.SharedInformerFactory) (authenticator.Request, error) {
+	inf informers.SharedInformerFactory, expiring *expiringClients) (authenticator.Request, error) {
 	core := inf.Core().V1()
 	// Do not use an informer for Secrets: nothing else here needs all Secrets in memory, and tokens are seldom bound to
 	// one. With an empty lister, the getter asks the API.
@@ -63,7 +63,7 @@ func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kub
 	token := tokenunion.New(serviceaccount.JWTTokenAuthenticator([]string{t.issuer}, t.keys, t.audiences(),
 		serviceaccount.NewValidator(getter)), inSecrets)
 	known := group.NewAuthenticatedGroupAdder(union.New(
-		x509.NewDynamic(ca.VerifyOptions, x509.CommonNameUserConversion),
+		expiring.observe(x509.NewDynamic(ca.VerifyOptions, x509.CommonNameUserConversion)),
 		bearertoken.New(token),
 		websocket.NewProtocolAuthenticator(token),
 	))

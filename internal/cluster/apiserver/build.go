@@ -66,7 +66,8 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 	cfg.Authorization.Authorizer = authz
 	cfg.Authentication.APIAudiences = tokens.audiences()
 	s.secretTokens = tokens.inSecrets
-	cfg.Authentication.Authenticator, err = authenticate(cfg.SecureServing.ClientCA, tokens, s.client, s.informers)
+	cfg.Authentication.Authenticator, err = authenticate(cfg.SecureServing.ClientCA, tokens, s.client, s.informers,
+		s.expiring)
 	if err != nil {
 		return nil, err
 	}

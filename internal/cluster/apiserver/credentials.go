@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"time"
 
 	utilnet "k8s.io/apimachinery/pkg/util/net"
@@ -22,6 +24,7 @@ import (
 // Users with a client certificate from the instance's authority. RBAC defines their permissions, except for members of
 // system:masters, who are allowed everything.
 const (
+	adminUser   = "minato-admin"
 	agentUser   = "minato-agent"
 	kubeletUser = "kube-apiserver-kubelet-client"
 )
@@ -32,7 +35,40 @@ type Credentials struct {
 	pki      *pki.Authority
 	proxyPKI *pki.Authority // see aggregation.trust
 	serving  *servingCertificate
+	expiring *expiringClients
 	loopback *rest.Config // has all permissions; valid only in this process and until it ends
+}
+
+// openCredentials opens the authorities. Call it before the store is opened, whose folder shows that the cluster is not
+// new.
+func openCredentials(cfg Config) (*Credentials, error) {
+	dir := filepath.Join(cfg.Dir, "pki")
+	authority, err := pki.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	notice := func(text string) {
+		cfg.Log.Warn(text)
+		if cfg.Notice != nil {
+			cfg.Notice(text)
+		}
+	}
+	if _, err := os.Stat(filepath.Join(cfg.Dir, "etcd")); err == nil && authority.Created {
+		notice("created a new certificate authority, because " + dir + " had none; all objects stay, but copies of the " +
+			"kubeconfig stop working, and running pods that use the API may need a restart")
+	}
+	if authority.Backdated {
+		notice("the certificate authority was not yet valid, so it was signed again with an earlier start; its key stays")
+	}
+	proxies, err := pki.Open(filepath.Join(dir, "front-proxy"))
+	if err != nil {
+		return nil, err
+	}
+	if lifetime := cfg.CertificateLifetime; lifetime != 0 {
+		authority.Lifetime, proxies.Lifetime = lifetime, lifetime
+	}
+	return &Credentials{pki: authority, proxyPKI: proxies, serving: &servingCertificate{pki: authority},
+		expiring: &expiringClients{notice: authority.Lifetime / 4}}, nil
 }
 
 // Privileged returns a client configuration with all permissions, for the components of this process that need them as
@@ -68,7 +104,7 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 // Kubeconfig returns a kubeconfig file for the administrator. Its only context has the given name and reaches the API
 // at address (host:port).
 func (c *Credentials) Kubeconfig(name, address string) ([]byte, error) {
-	pair, err := c.pki.Client("client-admin", "minato-admin", user.SystemPrivilegedGroup)
+	pair, err := c.pki.Client("client-admin", adminUser, user.SystemPrivilegedGroup)
 	if err != nil {
 		return nil, err
 	}

@@ -20,11 +20,11 @@ import (
 // renew keeps all certificates valid until ctx ends. It polls, because a timer would miss a suspend or a jump of the
 // clock.
 func (s *Server) renew(ctx context.Context) {
-	for pause := time.Second; ; {
+	for failing := false; ; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(pause):
+		case <-time.After(time.Second):
 		}
 		renewed, err := s.pki.Renew()
 		if renewed {
@@ -32,11 +32,10 @@ func (s *Server) renew(ctx context.Context) {
 			s.cfg.Log.Info("renewed certificates")
 		}
 		_, proxyErr := s.proxyPKI.Renew() // the aggregator watches its file
-		pause = time.Second
-		if err := errors.Join(err, proxyErr); err != nil {
+		if err = errors.Join(err, proxyErr); err != nil && !failing {
 			s.cfg.Log.Error("cannot renew certificates", "error", err)
-			pause = time.Minute
 		}
+		failing = err != nil
 	}
 }
 

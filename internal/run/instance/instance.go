@@ -19,6 +19,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"minato/internal/model"
 	"minato/internal/route"
@@ -241,6 +242,8 @@ type Config struct {
 	LANAccess    bool           `json:"lanAccess,omitempty"`    // other machines may connect to the cluster
 	RegistryPort uint16         `json:"registryPort,omitempty"` // of the image registry on loopback; 0: there is none
 	Kubeconfig   string         `json:"kubeconfig,omitempty"`   // path of a second kubeconfig
+	// CertificateLifetime is how long new certificates last; zero means two years.
+	CertificateLifetime time.Duration `json:"certificateLifetime,omitempty"`
 }
 
 // StateVersion is the version of the state folder's format. It increases whenever older programs can no longer read it.

@@ -35,16 +35,20 @@ const (
 	leafLifetime = 2 * 365 * 24 * time.Hour
 )
 
-// Authority issues certificates and keeps them in its folder. Concurrent calls must use different certificate names.
+// Authority issues certificates and keeps them in its folder. Its methods are safe for concurrent use.
 type Authority struct {
-	Lifetime time.Duration // of new certificates; set it before the first one
+	Lifetime  time.Duration // of new certificates; set it before the first one
+	Created   bool          // Open has found no authority, and has created this one
+	Backdated bool          // Open has moved the start of the authority, because the clock was before it
 
-	issued sync.Map // by name, of type issued
-	now    func() time.Time
-	dir    string
-	cert   *x509.Certificate
-	pem    []byte
-	key    crypto.Signer
+	writing sync.Mutex
+	issued  sync.Map // by name, of type issued
+	now     func() time.Time
+	past    time.Time // a clock that shows an earlier time is wrong
+	dir     string
+	cert    *x509.Certificate
+	pem     []byte
+	key     crypto.Signer
 }
 
 // Pair is a certificate with its key, in memory and together in one PEM file.
@@ -64,14 +68,19 @@ func (p Pair) TLS() (tls.Certificate, error) {
 
 // Open reads the authority in dir. It creates one only if the folder has no certificates, because a new authority
 // locks out all clients of the old one.
-func Open(dir string) (*Authority, error) {
+func Open(dir string) (*Authority, error) { return openAt(dir, time.Now) }
+
+func openAt(dir string, now func() time.Time) (*Authority, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the certificates' folder: %w", err)
 	}
-	a := &Authority{dir: dir, Lifetime: leafLifetime, now: time.Now}
+	a := &Authority{dir: dir, Lifetime: leafLifetime, now: now, past: earliest}
 	p, cert, key, err := a.read("ca")
 	if err == nil {
 		a.cert, a.key, a.pem = cert, key, p.CertPEM
+		if err := a.backdate(); err != nil {
+			return nil, err
+		}
 		return a, a.valid()
 	}
 	if others, _ := fs.Glob(os.DirFS(dir), "*.pem"); len(others) > 0 || !errors.Is(err, os.ErrNotExist) {
@@ -82,7 +91,7 @@ func Open(dir string) (*Authority, error) {
 		return nil, fmt.Errorf("make the authority's key: %w", err)
 	}
 	p, err = a.issue("ca", &x509.Certificate{
-		Subject: pkix.Name{CommonName: "minato"}, NotAfter: time.Now().Add(caLifetime),
+		Subject: pkix.Name{CommonName: "minato"}, NotAfter: a.expiry(caLifetime),
 		IsCA: true, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}, signer)
@@ -92,7 +101,7 @@ func Open(dir string) (*Authority, error) {
 	if _, a.cert, a.key, err = a.read("ca"); err != nil {
 		return nil, fmt.Errorf("read the certificate authority: %w", err)
 	}
-	a.pem = p.CertPEM
+	a.pem, a.Created = p.CertPEM, true
 	return a, nil
 }
 
@@ -133,6 +142,8 @@ func (a *Authority) Client(name, user string, groups ...string) (Pair, error) {
 
 // keep returns a valid pair that matches t, and remembers it for Renew and Current.
 func (a *Authority) keep(name string, t *x509.Certificate) (Pair, error) {
+	a.writing.Lock()
+	defer a.writing.Unlock()
 	p, err := a.readOrIssue(name, new(*t))
 	if err != nil {
 		return p, err
@@ -150,7 +161,10 @@ func (a *Authority) readOrIssue(name string, t *x509.Certificate) (Pair, error) 
 	if err == nil && a.good(old, t) {
 		return p, nil
 	}
-	t.NotAfter = a.now().Add(a.Lifetime)
+	t.NotAfter = a.expiry(a.Lifetime)
+	if err == nil && a.now().Before(old.NotBefore) && old.NotAfter.After(t.NotAfter) {
+		t.NotAfter = old.NotAfter // it must still be valid when the clock is corrected
+	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return Pair{}, fmt.Errorf("make the key %s: %w", name, err)
@@ -162,13 +176,16 @@ func (a *Authority) good(old, want *x509.Certificate) bool {
 	if old.CheckSignatureFrom(a.cert) != nil || a.due(old) {
 		return false
 	}
+	if a.Lifetime != leafLifetime && old.NotAfter.After(a.expiry(a.Lifetime)) { // the user has shortened the lifetime
+		return false
+	}
 	return old.Subject.CommonName == want.Subject.CommonName &&
 		slices.Equal(old.Subject.Organization, want.Subject.Organization) &&
 		slices.Equal(old.DNSNames, want.DNSNames) &&
 		slices.EqualFunc(old.IPAddresses, want.IPAddresses, net.IP.Equal)
 }
 
-func (a *Authority) issue(name string, t *x509.Certificate, key *ecdsa.PrivateKey) (Pair, error) {
+func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (Pair, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return Pair{}, fmt.Errorf("choose a serial number: %w", err)

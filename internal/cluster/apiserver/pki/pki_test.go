@@ -124,7 +124,7 @@ func TestRenewFollowsTheClock(t *testing.T) {
 	for _, tt := range []struct {
 		jump                    time.Duration
 		renewed, warned, broken bool
-	}{{-40 * year, false, false, false}, {3 * year, true, false, false}, {9*year + year/2, true, true, false},
+	}{{-40 * year, false, true, false}, {3 * year, true, false, false}, {9*year + year/2, true, true, false},
 		{11 * year, false, false, true}, {0, false, false, false}} {
 		a.now = func() time.Time { return time.Now().Add(tt.jump) }
 		renewed, _ := a.Renew()

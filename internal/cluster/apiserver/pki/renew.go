@@ -42,7 +42,7 @@ func (a *Authority) due(c *x509.Certificate) bool {
 }
 
 // Check returns an error if the authority or one of its certificates is unusable now, and a warning during the last
-// year of the authority.
+// year of the authority or while the clock is in the past.
 func (a *Authority) Check() (warning string, err error) {
 	if err := a.valid(); err != nil {
 		return "", err
@@ -54,16 +54,16 @@ func (a *Authority) Check() (warning string, err error) {
 		}
 	}
 	if a.cert.NotAfter.Sub(a.now()) < caLifetime/10 {
-		warning = fmt.Sprintf("the certificate authority expires on %s; %s", date(a.cert.NotAfter), a.cure())
+		return fmt.Sprintf("the certificate authority expires on %s; %s", date(a.cert.NotAfter), a.cure()), nil
 	}
-	return warning, nil
+	return a.clockWarning(), nil
 }
 
 func (a *Authority) valid() error {
 	switch now := a.now(); {
 	case now.Before(a.cert.NotBefore):
 		return fmt.Errorf("the certificate authority is not valid before %s; if today is not %s, set the clock; "+
-			"otherwise, %s", date(a.cert.NotBefore), date(now), a.cure())
+			"otherwise, restart the cluster", date(a.cert.NotBefore), date(now))
 	case now.After(a.cert.NotAfter):
 		return fmt.Errorf("the certificate authority expired on %s; if today is not %s, set the clock; otherwise, %s",
 			date(a.cert.NotAfter), date(now), a.cure())

@@ -1,0 +1,81 @@
+package apiserver
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/apiserver/pkg/authentication/authenticator"
+	"k8s.io/apiserver/pkg/warning"
+)
+
+const (
+	shortLived     = 90 * 24 * time.Hour // whoever asks for a shorter certificate expects it to expire
+	expiringMemory = 24 * time.Hour      // after the last request; minato cannot see that a copy was replaced
+	maxExpiring    = 20
+)
+
+// expiringClients remembers the client certificates that are in use and expire soon. minato cannot renew a copy of a
+// kubeconfig, and learns of it only from its requests.
+type expiringClients struct {
+	notice time.Duration // how long before the expiry the warnings start
+
+	mu   sync.Mutex
+	used map[string]expiringClient // by serial number
+}
+
+type expiringClient struct {
+	text string
+	seen time.Time
+}
+
+// observe wraps the authenticator of client certificates. It adds a warning to the response, which kubectl prints.
+func (e *expiringClients) observe(certificates authenticator.Request) authenticator.Request {
+	return authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
+		response, ok, err := certificates.AuthenticateRequest(r)
+		if !ok {
+			return response, ok, err
+		}
+		c := r.TLS.PeerCertificates[0]
+		if life := c.NotAfter.Sub(c.NotBefore); life >= shortLived && time.Until(c.NotAfter) < min(e.notice, life/4) {
+			cure := "request a new certificate"
+			if c.Subject.CommonName == adminUser {
+				cure = "copy the cluster's kubeconfig again"
+			}
+			text := fmt.Sprintf("the client certificate of %q expires on %s; %s", c.Subject.CommonName,
+				c.NotAfter.UTC().Format(time.DateOnly), cure)
+			warning.AddWarning(r.Context(), "", text)
+			from, _, _ := net.SplitHostPort(r.RemoteAddr)
+			e.remember(c.SerialNumber.String(), text+" (last used from "+from+")")
+		}
+		return response, ok, err
+	})
+}
+
+func (e *expiringClients) remember(serial, text string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.used == nil {
+		e.used = map[string]expiringClient{}
+	}
+	if _, known := e.used[serial]; known || len(e.used) < maxExpiring {
+		e.used[serial] = expiringClient{text, time.Now()}
+	}
+}
+
+// ExpiringClients returns a warning for each client certificate that was used during the last day and expires soon.
+func (c *Credentials) ExpiringClients() (warnings []string) {
+	e := c.expiring
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	maps.DeleteFunc(e.used, func(_ string, c expiringClient) bool { return time.Since(c.seen) > expiringMemory })
+	for _, client := range e.used {
+		warnings = append(warnings, client.text)
+	}
+	slices.Sort(warnings)
+	return slices.Compact(warnings)
+}

@@ -1,0 +1,42 @@
+package pki
+
+import (
+	"fmt"
+	"time"
+)
+
+// earliest is older than this program, so a clock that shows an earlier time is wrong.
+var earliest = time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// expiry returns the end of a new certificate. Counted from 1970, an authority would expire as soon as the clock is
+// corrected.
+func (a *Authority) expiry(lifetime time.Duration) time.Time {
+	if now := a.now(); now.After(earliest) {
+		return now.Add(lifetime)
+	}
+	return earliest.Add(lifetime)
+}
+
+// backdate signs the authority's certificate again with an earlier start, if it is not yet valid. Key, subject and
+// expiry stay, so clients that trust the old certificate accept everything that the new one signs.
+func (a *Authority) backdate() error {
+	if !a.now().Before(a.cert.NotBefore) || a.cert.CheckSignatureFrom(a.cert) != nil {
+		return nil
+	}
+	p, err := a.issue("ca", new(*a.cert), a.key)
+	if err != nil {
+		return fmt.Errorf("the clock is before the start of the certificate authority; set the clock (%w)", err)
+	}
+	a.past, a.pem, a.Backdated = a.cert.NotBefore, p.CertPEM, true
+	_, a.cert, _, err = a.read("ca")
+	return err
+}
+
+// clockWarning says what fails while the clock is in the past.
+func (a *Authority) clockWarning() string {
+	if !a.now().Before(a.past) {
+		return ""
+	}
+	return fmt.Sprintf("the clock shows %s UTC, which is in the past, so image pulls and older copies of the kubeconfig "+
+		"can fail; set the clock: timedatectl set-ntp true, or date -s", a.now().UTC().Format(time.DateTime))
+}
