@@ -85,18 +85,14 @@ func load(file string) (config *api.Config, existed bool, err error) {
 	return config, true, nil
 }
 
-// write writes into an existing file, so that its owner stays. Only the owner may read the administrator's key, so the
-// permissions of other users are removed first.
+// write saves a configuration. Only the owner may read the administrator's key, so other users lose their permissions.
 func write(file string, config *api.Config) error {
-	info, err := os.Stat(file)
+	data, err := clientcmd.Write(*config)
 	if err == nil {
-		err = os.Chmod(file, info.Mode().Perm()&^0o077)
+		err = replace(file, data, 0o700)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("make the kubeconfig unreadable for other users: %w", err)
-	}
-	if err := clientcmd.WriteToFile(*config, file); err != nil {
-		return fmt.Errorf("write the kubeconfig: %w", err)
+	if err != nil {
+		return fmt.Errorf("write the kubeconfig %s: %w", file, err)
 	}
 	return nil
 }

@@ -1,12 +1,10 @@
 package kubeconfig
 
 import (
+	"bytes"
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"syscall"
+	"io/fs"
 
 	"k8s.io/client-go/tools/clientcmd"
 )
@@ -24,44 +22,17 @@ func Refresh(file, name string, certPEM, keyPEM []byte) error {
 	}
 	user := config.AuthInfos[name]
 	old, err := tls.X509KeyPair(user.ClientCertificateData, user.ClientKeyData)
-	if err != nil || old.Leaf.Equal(renewed.Leaf) || old.Leaf.Subject.CommonName != renewed.Leaf.Subject.CommonName {
+	if err != nil || old.Leaf.Equal(renewed.Leaf) || old.Leaf.Subject.CommonName != renewed.Leaf.Subject.CommonName ||
+		!bytes.Equal(old.Leaf.AuthorityKeyId, renewed.Leaf.AuthorityKeyId) {
 		return nil
 	}
 	user.ClientCertificateData, user.ClientKeyData = certPEM, keyPEM
 	data, err := clientcmd.Write(*config)
 	if err == nil {
-		err = replace(file, data)
+		err = replace(file, data, fs.ModePerm)
 	}
 	if err != nil {
 		return fmt.Errorf("write the kubeconfig %s: %w", file, err)
 	}
 	return nil
-}
-
-// replace exchanges the content of a file at once, because kubectl may be reading it. Owner, mode and symbolic links
-// stay.
-func replace(file string, data []byte) error {
-	file, err := filepath.EvalSymlinks(file)
-	if err != nil {
-		return err
-	}
-	info, err := os.Stat(file)
-	if err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(filepath.Dir(file), ".minato-")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	owner := info.Sys().(*syscall.Stat_t)
-	_, err = f.Write(data)
-	err = errors.Join(err, f.Chown(int(owner.Uid), int(owner.Gid)), f.Chmod(info.Mode().Perm()), f.Sync(), f.Close())
-	if err != nil {
-		return err
-	}
-	if err = os.Rename(f.Name(), file); errors.Is(err, syscall.EBUSY) { // the file is a mount point
-		return os.WriteFile(file, data, 0o600)
-	}
-	return err
 }
