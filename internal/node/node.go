@@ -200,6 +200,9 @@ func (n *Node) openProxy() (err error) {
 	return nil
 }
 
+// SetServiceCIDRs replaces the ranges that the data path guards. The node must have a Proxy.
+func (n *Node) SetServiceCIDRs(ranges []netip.Prefix) error { return n.proxy.SetServiceCIDRs(ranges) }
+
 // announcers make the addresses of load balancers known on the node's link. Where these can move to another node, a
 // relay keeps their connections open; its rules stay after Close.
 func (n *Node) announcers() (all []apply.Publisher, err error) {

@@ -110,6 +110,9 @@ func (u *up) startServices(api statuswriter.API) error {
 		}
 		u.OnClose(n.Services.Close)
 	}
+	if err := u.startRanges(); err != nil {
+		return err
+	}
 	u.fleet.Start(u.Run)
 	for _, n := range u.fleet.Nodes {
 		n.Services.Start(u.of(n, u.Run), u.of(n, u.Serve))
@@ -155,7 +158,7 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxi
 		Warn:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
 		Except:  map[model.ServiceName]bool{model.DNSService: true},
 		Metrics: []prometheus.Collector{u.limits},
-		Proxy:   &node.Proxy{ServiceCIDRs: guardedServiceRanges(u.cfg), IPv4Only: !u.cfg.HasIPv6(), Localhost: true},
+		Proxy:   &node.Proxy{ServiceCIDRs: u.network.ServiceRanges(), IPv4Only: !u.cfg.HasIPv6(), Localhost: true},
 		DNS:     n.DNS, LoadBalancer: &node.LoadBalancer{Alone: u.cfg.Host},
 		Ingress: &node.Ingress{Settings: u.cfg.Ingress, Shared: u.cfg.Host, OnChange: proxies.Notify,
 			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain},

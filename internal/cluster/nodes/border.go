@@ -16,10 +16,11 @@ import (
 // host's own table, its firewall and its routes follow it.
 type border struct {
 	Family
-	link      string       // the host's link into the LAN
-	hostPorts []uint16     // Config.HostPorts
-	lanAccess bool         // Config.LANAccess
-	resolvers []netip.Addr // Config.Resolvers
+	link      string         // the host's link into the LAN
+	hostPorts []uint16       // Config.HostPorts
+	lanAccess bool           // Config.LANAccess
+	nodePods  []netip.Prefix // the pod ranges of the nodes
+	claims    *claims
 	onHost    *hostNode
 }
 
@@ -31,9 +32,13 @@ type hostNode struct {
 }
 
 func newBorders(c Config) (all []border) {
+	claims := newClaims(c)
 	for i, f := range c.Families {
 		b := border{Family: f, link: HostLink(c.Name), hostPorts: c.HostPorts, lanAccess: c.LANAccess,
-			resolvers: c.Resolvers}
+			claims: claims}
+		for _, n := range c.Nodes {
+			b.nodePods = append(b.nodePods, n.PodCIDRs[i])
+		}
 		if c.onHost() {
 			b.onHost = &hostNode{addr: c.Nodes[0].Addrs[i], pods: c.Nodes[0].PodCIDRs[i]}
 			for _, a := range c.DataPath.Addrs {
@@ -80,7 +85,7 @@ func (b border) received() (all []passage) {
 	for _, port := range b.hostPorts {
 		p := passage{in: b.link, dst: single(b.HostAddr), tcpPort: port}
 		if b.onHost != nil {
-			p = passage{src: b.PodCIDR, tcpPort: port}
+			p = passage{src: b.onHost.pods, tcpPort: port}
 		} else if b.lanAccess {
 			p.in = ""
 		}
@@ -89,21 +94,20 @@ func (b border) received() (all []passage) {
 	return all
 }
 
-// routes returns routes that keep packets to pods and Services from leaving by the default route. They leave out the
-// host's resolvers.
+// routes returns the routes that keep the packets of a Host node to pods and Services from leaving by the default
+// route. With virtual nodes, guardUplink does this.
 func (b border) routes(instance string) (all []netlink.Route) {
-	pods := netlink.Route{Type: unix.RTN_UNREACHABLE, Priority: metric(instance)}
-	services := pods
-	if b.onHost != nil {
-		pods.Priority = nodeMetric(instance)
-		// The kernel needs a route to a ClusterIP before it translates the destination. Packets that are not translated
-		// end on lo, which drops them.
-		services = netlink.Route{LinkIndex: loopbackIndex, Src: b.onHost.addr.AsSlice(), MTU: mtu, Priority: pods.Priority}
+	if b.onHost == nil {
+		return nil
 	}
-	for _, p := range Without([]netip.Prefix{b.PodCIDR}, b.resolvers) {
+	pods := netlink.Route{Type: unix.RTN_UNREACHABLE, Priority: nodeMetric(instance)}
+	for _, p := range without([]netip.Prefix{b.PodCIDR}, b.spared()) {
 		all = append(all, route(p, pods))
 	}
-	for _, p := range Without([]netip.Prefix{b.ServiceCIDR}, b.resolvers) {
+	// The kernel needs a route to a ClusterIP before it translates the destination. Packets that are not translated end on
+	// lo, which drops them.
+	services := netlink.Route{LinkIndex: loopbackIndex, Src: b.onHost.addr.AsSlice(), MTU: mtu, Priority: pods.Priority}
+	for _, p := range without(b.serviceRanges(), b.spared()) {
 		all = append(all, route(p, services))
 	}
 	return all

@@ -130,6 +130,6 @@ func classify(m syscall.NetlinkMessage, concerns func(netip.Prefix) bool) change
 // overlaps a range of the instance.
 func (h *host) concerns(dst netip.Prefix) bool {
 	return dst.Bits() <= 1 || slices.ContainsFunc(h.borders, func(b border) bool {
-		return dst.Overlaps(b.NodeCIDR) || dst.Overlaps(b.PodCIDR) || dst.Overlaps(b.ServiceCIDR)
+		return dst.Overlaps(b.NodeCIDR) || dst.Overlaps(b.PodCIDR) || slices.ContainsFunc(b.serviceRanges(), dst.Overlaps)
 	})
 }

@@ -25,6 +25,7 @@
 //	hostnode.go, machine.go          a Host node: the machine itself is the node
 //	ranges.go                        whether the machine uses the addresses for something else
 //	defaults.go, overlaps.go         which routes are default routes, and which networks the ranges hide
+//	claims.go, guard.go              which addresses in the ranges the cluster has, and the rules that guard them
 //	policy.go                        rules that keep the cluster reachable beside the policy rules of a VPN
 //	reach.go                         questions of `minato explain`
 //	space.go, veth.go, sysctl.go     links, addresses, routes and kernel parameters of any namespace

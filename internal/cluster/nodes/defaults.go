@@ -3,6 +3,7 @@
 package nodes
 
 import (
+	"cmp"
 	"math"
 	"net/netip"
 	"slices"
@@ -19,11 +20,7 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	type way struct{ family, table, link int }
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Type != unix.RTN_UNICAST })
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
-		p, q := prefixOf(a.Dst), prefixOf(b.Dst)
-		if c := p.Addr().Compare(q.Addr()); c != 0 {
-			return c
-		}
-		return p.Bits() - q.Bits()
+		return comparePrefixes(prefixOf(a.Dst), prefixOf(b.Dst))
 	})
 	last, covered, nested := map[way]netip.Prefix{}, map[way]float64{}, make([]bool, len(routes))
 	for i, r := range routes {
@@ -57,18 +54,24 @@ func shareOfInternet(p netip.Prefix) float64 {
 	return 0
 }
 
-// Without returns prefixes that cover the same addresses as ranges, except addrs.
-func Without(ranges []netip.Prefix, addrs []netip.Addr) (rest []netip.Prefix) {
+// comparePrefixes orders prefixes by address, and a wider one before those inside of it.
+func comparePrefixes(p, q netip.Prefix) int {
+	return cmp.Or(p.Addr().Compare(q.Addr()), p.Bits()-q.Bits())
+}
+
+// without returns prefixes that cover the same addresses as ranges, except those of holes.
+func without(ranges, holes []netip.Prefix) (rest []netip.Prefix) {
 	for _, p := range ranges {
+		covers := func(hole netip.Prefix) bool { return hole.Overlaps(p) && hole.Bits() <= p.Bits() }
 		switch {
-		case !slices.ContainsFunc(addrs, p.Contains):
+		case !slices.ContainsFunc(holes, p.Overlaps):
 			rest = append(rest, p)
-		case !p.IsSingleIP():
+		case !slices.ContainsFunc(holes, covers):
 			upper := p.Addr().AsSlice()
 			upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
 			middle, _ := netip.AddrFromSlice(upper)
 			halves := []netip.Prefix{netip.PrefixFrom(p.Addr(), p.Bits()+1), netip.PrefixFrom(middle, p.Bits()+1)}
-			rest = append(rest, Without(halves, addrs)...)
+			rest = append(rest, without(halves, holes)...)
 		}
 	}
 	return rest

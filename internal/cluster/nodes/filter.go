@@ -3,7 +3,6 @@
 package nodes
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -37,8 +36,8 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 			func(s sysctlChange) bool { return strings.HasPrefix(s.Name, "net/ipv6/") != b.ipv6() })
 		t := replaced(batch, nfnl.Table{Family: b.nft(), Name: TableName(h.instance), Comment: encodeBefore(changed)})
 		b.filter(t, len(changed) == 0, outside)
+		b.guardRanges(t)
 		if b.onHost != nil {
-			b.guardInside(t)
 			t.checkSources()
 		}
 		b.clampMSS(t)
@@ -66,6 +65,8 @@ func (b border) filter(t table, forwarded bool, outside []string) {
 		switch {
 		case p.translated:
 			rules = append(rules, all(translated(), accept()))
+		case !p.answers && b.onHost != nil: // the rest of the pod range may be a network of the host
+			rules = append(rules, passage{src: b.onHost.pods}.exprs())
 		case !p.answers:
 			rules = append(rules, p.exprs())
 		}
@@ -95,7 +96,7 @@ func (b border) masquerade() []exprs {
 	if b.onHost != nil {
 		pods := b.onHost.pods
 		return []exprs{all(within(source(pods.Addr()), nfnl.Equal, pods),
-			within(destination(pods.Addr()), nfnl.NotEqual, b.PodCIDR), masquerade)}
+			within(destination(pods.Addr()), nfnl.NotEqual, pods), masquerade)}
 	}
 	return []exprs{
 		all(within(source(b.HostAddr), nfnl.Equal, b.NodeCIDR), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, b.link),
@@ -104,24 +105,6 @@ func (b border) masquerade() []exprs {
 		// host.
 		all(throughLink(nfnl.MetaIIFName, nfnl.Equal, b.link), throughLink(nfnl.MetaOIFName, nfnl.Equal, b.link), masquerade),
 	}
-}
-
-// guardInside drops packets from other machines to the pods and ClusterIPs of a Host node: any machine on the network
-// could add a route to them. Other machines connect through exposed Services. Only the cluster's DNS addresses are open
-// to all machines, on port 53.
-func (b border) guardInside(t table) {
-	rules := []exprs{
-		all(throughLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
-		all(throughLinks(nfnl.MetaIIFName, podLinkPrefix), accept()),
-	}
-	for _, a := range b.onHost.own {
-		toDNS := exprs{nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{0, 53})}
-		rules = append(rules, all(within(destination(a), nfnl.Equal, single(a)), toDNS, accept()))
-	}
-	for _, inside := range []netip.Prefix{b.ServiceCIDR, b.PodCIDR} {
-		rules = append(rules, all(within(destination(inside.Addr()), nfnl.Equal, inside), drop()))
-	}
-	t.chain("inside", "filter", nfnl.Prerouting, guardPriority, rules...)
 }
 
 // betweenNetworks accepts packets from or to a network that the host itself makes, and drops the rest.

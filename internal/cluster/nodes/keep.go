@@ -25,6 +25,8 @@ func (n *Network) steps() []step {
 	const routing = linksChanged | addressesChanged | routesChanged
 	return []step{
 		{"the packet filter of the host", routing, repairs(n.host.repairFilter)},
+		{"the networks inside the ranges", routing, repairs(n.observeExtent)},
+		{"the guard of the ranges", routing | ticked, n.repairClaims},
 		{"the tables of the host", rulesetChanged, repairs(n.host.repairTables)},
 		{"the rules in iptables", rulesetChanged, repairs(n.host.firewall().repair)},
 		{"the link to the nodes", linksChanged | addressesChanged, n.repairLink},

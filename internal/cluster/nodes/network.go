@@ -83,6 +83,9 @@ func (n *Network) up(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
+	if err := n.observeExtent(); err != nil {
+		return err
+	}
 	if err := n.host.guard(j); err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 
 // Overlaps returns findings about the networks of the host that overlap a range of the instance.
 func (n *Network) Overlaps(context.Context) ([]Finding, error) {
-	found, err := overlaps(n.host.space, n.config)
+	found, err := overlaps(n.host.space, n.config, n.host.claims().extent.Load().added...)
 	if err != nil || n.config.onHost() {
 		return found, err
 	}
@@ -32,8 +32,22 @@ func (n *Network) Overlaps(context.Context) ([]Finding, error) {
 }
 
 // overlaps returns a warning for each range that hides a network of the host, or a part of one.
-func overlaps(host *space, c Config) (found []Finding, err error) {
+func overlaps(host *space, c Config, added ...netip.Prefix) (found []Finding, err error) {
 	uses, err := host.uses(c)
+	for _, u := range uses {
+		if slices.ContainsFunc(added, u.prefix.Overlaps) {
+			found = append(found, Finding{Text: fmt.Sprintf("an added ServiceCIDR overlaps %s, and may hide the machines "+
+				"there; see `kubectl get servicecidrs`, and replace it", u.user)})
+			break
+		}
+	}
+	for _, u := range uses {
+		if c.onHost() && u.address && contains(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
+			found = append(found, Finding{Broken: true, Text: fmt.Sprintf("pods get their addresses from the network of "+
+				"%s, and hide the machines that have them; change that network, or choose another --pod-cidr after "+
+				"`minato delete`, which deletes the cluster's data", u.user)})
+		}
+	}
 	for _, f := range c.Families {
 		for _, r := range f.ranges(c) {
 			if i := slices.IndexFunc(uses, func(u use) bool { return u.prefix.Overlaps(r.Wanted) }); i >= 0 {

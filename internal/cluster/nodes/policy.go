@@ -26,7 +26,7 @@ const mainPriority = 32766
 // routed returns the ranges whose routes in the main table the instance needs.
 func (b border) routed() []netip.Prefix {
 	if b.onHost != nil {
-		return []netip.Prefix{b.PodCIDR, b.ServiceCIDR}
+		return append(b.serviceRanges(), b.PodCIDR)
 	}
 	return []netip.Prefix{b.NodeCIDR}
 }

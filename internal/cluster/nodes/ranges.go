@@ -35,7 +35,22 @@ func (e *RangeError) Is(target error) bool { return target == ErrRangeInUse }
 type use struct {
 	prefix  netip.Prefix
 	user    string
-	address bool // of a link; false for a route
+	address bool       // of a link; false for a route
+	gateway netip.Addr // of any route, even a default route; the other fields are empty then
+}
+
+// inside returns the parts of a range that the host needs for this use: a network that lies inside the range, and its
+// own address or gateway in a wider one.
+func (u use) inside(r netip.Prefix) []netip.Prefix {
+	switch addr := u.prefix.Addr(); {
+	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || u.address && u.prefix.Bits() == r.Bits()):
+		return []netip.Prefix{u.prefix.Masked()}
+	case r.Contains(addr) && u.address:
+		return []netip.Prefix{single(addr)}
+	case r.Contains(u.gateway):
+		return []netip.Prefix{single(u.gateway)}
+	}
+	return nil
 }
 
 // checkRanges refuses ranges that the host already uses. Unreachable routes do not count, so that two instances can
@@ -88,19 +103,24 @@ func (s *space) uses(c Config) (all []use, err error) {
 			addrs = slices.DeleteFunc(addrs, func(p netip.Prefix) bool { return slices.Contains(c.DataPath.Addrs, p.Addr()) })
 		}
 		for _, p := range addrs {
-			all = append(all, use{p, fmt.Sprintf("link %s (%s)", l.Attrs().Name, p), true})
+			all = append(all, use{prefix: p, user: fmt.Sprintf("link %s (%s)", l.Attrs().Name, p), address: true})
 		}
 	}
 	routes, err := s.routesBy(&netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, err
 	}
+	for _, r := range routes {
+		if gateway, ok := netip.AddrFromSlice(r.Gw); ok && names[r.LinkIndex] != "" {
+			all = append(all, use{gateway: gateway.Unmap()})
+		}
+	}
 	_, routes = splitDefaults(routes)
 	for _, r := range routes {
 		name, theirs := names[r.LinkIndex]
 		ours := r.LinkIndex != 0 && !theirs || r.Protocol == routeProtocol
 		if dst := prefixOf(r.Dst); !ours {
-			all = append(all, use{dst, describeRoute(dst, r, name), false})
+			all = append(all, use{prefix: dst, user: describeRoute(dst, r, name)})
 		}
 	}
 	return all, nil

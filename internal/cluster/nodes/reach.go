@@ -35,6 +35,18 @@ func (n *Network) Exit(to netip.Addr) (exit netip.Addr, err error) {
 	return exit.Unmap(), nil
 }
 
+// Gateway returns the next hop of the host's route to an address. It is invalid if there is none.
+func (n *Network) Gateway(to netip.Addr) (gateway netip.Addr) {
+	_ = n.host.ns.Do(func() error { // the error says that there is no route
+		routes, err := netlink.RouteGet(to.AsSlice())
+		if len(routes) > 0 {
+			gateway, _ = netip.AddrFromSlice(routes[0].Gw)
+		}
+		return err
+	})
+	return gateway.Unmap()
+}
+
 // The states of sockets that wait for clients (enum in the kernel's tcp_states.h).
 const (
 	tcpListen = 10

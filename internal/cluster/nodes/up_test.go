@@ -203,7 +203,8 @@ func TestUpRepairs(t *testing.T) {
 			if seen := seenBy(t, w.Internet, far, p.NS); seen.String() != netnstest.HostAddr {
 				t.Errorf("pod to internet: seen as %s, want %s", seen, netnstest.HostAddr)
 			}
-			expectUnreachable(t, w.Host, "10.96.0.1:80")
+			expectUnreachable(t, p.NS, "10.96.0.1:80")
+			expectRefused(t, w.Host, p.addr.String()+":80")
 			n.Close()
 			deleteNow(t, c)
 			expectNothing(t, w, c, before)
@@ -231,12 +232,12 @@ func TestPodAndServiceRangesEndAtTheHost(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
 	p := attach(t, n, "node1")
-	for _, from := range []netns.NS{w.Host, nodeNetns(t, n, "node1"), p.NS} {
+	for _, from := range []netns.NS{nodeNetns(t, n, "node1"), p.NS} {
 		expectUnreachable(t, from, "10.96.0.1:80")
 		expectUnreachable(t, from, "10.244.9.9:80")
 	}
 	netnstest.Run(t, w.Internet, "ip", "route", "add", "10.244.0.0/16", "via", netnstest.HostAddr)
-	expectUnreachable(t, w.Internet, netnstest.ServeTCP(t, p.NS, "pod", p.addr.String()+":0").Addr.String())
+	expectRefused(t, w.Internet, netnstest.ServeTCP(t, p.NS, "pod", p.addr.String()+":0").Addr.String())
 }
 
 func TestUpRemovesNodesThatAreNotWantedAnyMore(t *testing.T) {

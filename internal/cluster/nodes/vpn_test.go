@@ -88,11 +88,12 @@ func TestTheHostReachesItsResolverInARangeOfTheCluster(t *testing.T) {
 			c = hostConfig(t, w)
 		}
 		c.Resolvers = []netip.Addr{netip.MustParseAddr("10.100.0.53"), netip.MustParseAddr("10.244.9.53")}
-		up(t, c)
+		p := attach(t, up(t, c), "node1")
 		for _, a := range c.Resolvers {
 			netnstest.Run(t, w.Internet, "ip", "address", "add", a.String(), "dev", "lo")
 			seenBy(t, w.Internet, a, w.Host)
 		}
-		expectUnreachable(t, w.Host, "10.244.9.52:53")
+		seenBy(t, w.Internet, c.Resolvers[0], p.NS)
+		expectUnreachable(t, p.NS, "10.244.9.52:53")
 	}
 }

@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -86,10 +85,28 @@ func (w *World) inServiceRange(a netip.Addr) bool {
 
 // unrouted returns the outcome of a connection to a virtual address that no machine has.
 func (w *World) unrouted(a netip.Addr) (v Verdict, how string) {
-	if i := slices.IndexFunc(w.Unrouted, func(p netip.Prefix) bool { return p.Contains(a) }); i >= 0 {
-		return Refused, fmt.Sprintf("this machine's route to %s says unreachable", w.Unrouted[i])
+	switch {
+	case w.Refuses == nil:
+		return Dropped, "nothing there answers"
+	case w.Refuses(a):
+		return Refused, "this machine refuses connections to it"
 	}
-	return Dropped, "nothing there answers"
+	return Dropped, "this machine treats it as an address outside the cluster"
+}
+
+// entry returns the node to which the machine on the LAN routes an address of a pod or Service; nil if there is none.
+func (w *World) entry(from Origin, a netip.Addr) *model.Node {
+	if w.Gateway == nil || from.Kind != fromLAN || !slices.Contains(w.LAN, from.Addr) {
+		return nil
+	}
+	s := w.owner(a)
+	if !w.inServiceRange(a) && !w.ofPods(a) && (s == nil || !slices.Contains(s.ClusterIPs, a)) {
+		return nil
+	}
+	if gateway := w.Gateway(a); gateway.IsValid() {
+		return w.Snapshot.LocalNode(gateway)
+	}
+	return nil
 }
 
 // listens reports whether a program on a node listens at one of its addresses. known is false if that cannot be

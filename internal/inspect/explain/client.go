@@ -17,11 +17,14 @@ const (
 type client struct {
 	Origin
 	world  *World
-	enters *model.Node // the node that the connection enters from another node; nil: it starts at Origin
+	enters *model.Node // the node that the connection enters from another node or by a route; nil: it starts at Origin
 }
 
 // startsOn reports whether the connection starts on a node.
 func (c client) startsOn(n *model.Node) bool { return c.enters == nil && c.Node == n.Name }
+
+// unrouted reports whether the connection comes from the LAN, and no route leads it to a node.
+func (c client) unrouted() bool { return c.Kind == fromLAN && c.enters == nil }
 
 // own returns the origin's address of a family, invalid if unknown.
 func (c client) own(ipv6 bool) netip.Addr {

@@ -50,9 +50,11 @@ func world(t testing.TB, data []byte, silent ...string) explain.World {
 	}
 	return explain.World{
 		Snapshot: snapshot, Names: table.View(), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-		Unrouted: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("10.244.0.0/16")},
-		Front:    model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"},
-		DNS:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, LocalDNS: true,
+		Refuses: func(a netip.Addr) bool {
+			return netip.MustParsePrefix("10.96.0.0/12").Contains(a) || netip.MustParsePrefix("10.244.0.0/16").Contains(a)
+		},
+		Front: model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"},
+		DNS:   model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, LocalDNS: true,
 		Pods: api{podsOf(t, data), policiesOf(t, data)},
 		Resolve: func(name string) ([]netip.Addr, error) {
 			switch name {

@@ -16,7 +16,7 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	t.r.Service, t.r.Kind, t.r.Port = s.Name.String(), f.Kind.String(), f.PortName
 	t.endpoints = t.endpointsOf(s, t.r)
 	t.unallocated(s)
-	if f.Kind == model.ClusterIP && t.from.Kind == fromLAN {
+	if f.Kind == model.ClusterIP && t.from.unrouted() {
 		t.noWay(t.r, "a ClusterIP")
 		t.r.adviseOutside(s)
 		return
@@ -24,6 +24,11 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	if t.LocalDNS && s.Name == t.DNS && t.from.Node != "" {
 		t.r.Node = t.from.Node
 		t.r.end(Delivered, "%s itself answers at this address, nothing is translated", t.from.Node)
+		return
+	}
+	if n := t.from.enters; t.LocalDNS && s.Name == t.DNS && n != nil {
+		t.r.Node = n.Name
+		t.r.end(Delivered, "%s itself answers at this address, nothing is translated", n.Name)
 		return
 	}
 	n := t.node(s, f)

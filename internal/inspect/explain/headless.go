@@ -13,7 +13,11 @@ import (
 func (t *trace) headless(s *model.Service) {
 	t.r.Service = s.Name.String()
 	t.endpoints = t.endpointsOf(s, t.r)
-	if t.from.Kind == fromLAN {
+	routed := false
+	for b := range s.AllBackends() {
+		routed = routed || t.entry(t.from.Origin, b.Addr.Addr()) != nil
+	}
+	if t.from.Kind == fromLAN && !routed {
 		t.r.end(Dropped, "a headless Service has only the addresses of its pods, which only pods and nodes of the "+
 			"cluster can reach")
 		t.r.advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")

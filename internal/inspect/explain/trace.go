@@ -110,6 +110,10 @@ func (t *trace) address(a netip.Addr) error {
 		t.r.advise("let other machines in: `minato up --replace --lan-access`")
 		return nil
 	}
+	if n := t.entry(t.from.Origin, a); n != nil && t.from.enters == nil {
+		t.from.enters = n
+		t.r.notef("this machine has a route to %s through %s", a, n.Name)
+	}
 	s, f, ok := t.frontend(t.r.Addr, t.to.protocol)
 	if !ok && t.to.guessed {
 		if s, f, ok = t.frontend(t.r.Addr, model.UDP); ok {

@@ -47,7 +47,7 @@ func (u unserved) explain() {
 	}
 	if u.inServiceRange(a.Addr()) {
 		u.r.end(Dropped, "no Service has the address %s", a.Addr())
-		if u.from.Kind == fromLAN {
+		if u.from.unrouted() {
 			u.noWay(u.r, "in the range of ClusterIPs, though no Service has it")
 		}
 		u.r.advise("`kubectl get services -A` lists all Services; a Service that was created again has a new address but " +
@@ -66,7 +66,7 @@ func (u unserved) ofService(s *model.Service) bool {
 		u.r.Service = s.Name.String()
 		u.r.end(Dropped, "Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", s.Name)
 		u.r.advise("remove the label, and minato serves it")
-	case slices.Contains(s.ClusterIPs, a.Addr()) && u.from.Kind == fromLAN:
+	case slices.Contains(s.ClusterIPs, a.Addr()) && u.from.unrouted():
 		u.r.Service = s.Name.String()
 		u.noWay(u.r, "a ClusterIP")
 		u.r.adviseOutside(s)
@@ -211,7 +211,7 @@ func (u unserved) toPod(a netip.AddrPort) bool {
 		u.r.end(Refused, "no pod has the address %s: %s, which has the range, says unreachable", a.Addr(), node.Name)
 		u.r.advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
 		return true
-	case u.from.Kind == fromLAN:
+	case u.from.unrouted():
 		u.noWay(u.r, "a pod's address")
 		u.r.advise("create a Service of `type: NodePort` or `type: LoadBalancer` for the pod, or use `minato kubectl " +
 			"port-forward`")

@@ -20,8 +20,10 @@ type World struct {
 	LAN          []netip.Addr   // addresses of the machine that "lan" stands for, one of each family; empty: any machine
 	// FormerNetworks are those that the nodes have left; see ipam.Outside.
 	FormerNetworks []netip.Prefix
-	// Unrouted holds the ranges for which the machine on the LAN has an unreachable route.
-	Unrouted []netip.Prefix
+	// Refuses reports whether the machine on the LAN refuses connections to a pod's or Service's address; may be nil.
+	Refuses func(netip.Addr) bool
+	// Gateway returns the next hop of that machine's route to an address, if there is one; may be nil.
+	Gateway  func(to netip.Addr) netip.Addr
 	DNS      model.ServiceName // Service of the cluster's DNS
 	LocalDNS bool              // every node answers at the addresses of DNS itself
 	// Front is the Service of the Ingress proxies, which also answer at ports 80 and 443 of nodes. If it is empty, another

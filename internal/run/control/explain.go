@@ -33,7 +33,7 @@ func (c control) explanation(ctx context.Context, q explain.Query) (explain.Resu
 	pods, settings := c.Pods(ctx), c.Settings
 	node := c.Fleet.Reachable()
 	w := node.Services.World()
-	w.Pods, w.PodCIDRs = pods, settings.PodCIDRs()
+	w.Pods, w.PodCIDRs, w.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
 	w.FormerNetworks = settings.Nodes[0].Former
 	if node.View.Frozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()
@@ -57,7 +57,7 @@ func (c control) explanation(ctx context.Context, q explain.Query) (explain.Resu
 	}
 	if !settings.Host {
 		w.LAN, w.KeptOut = settings.HostAddrs(), c.keptOut
-		w.Unrouted = append(settings.ServiceCIDRs(), settings.PodCIDRs()...)
+		w.Refuses, w.Gateway = c.Network.Refuses, c.Network.Gateway
 	}
 	r, err := explain.Explain(w, q)
 	c.applyFindings(&r)

@@ -1,0 +1,21 @@
+//go:build linux
+
+package kernel
+
+import "net/netip"
+
+// SetServiceCIDRs replaces Config.ServiceCIDRs, and writes them to the kernel if the node is programmed already.
+func (a *Applier) SetServiceCIDRs(ranges []netip.Prefix) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.cfg.ServiceCIDRs = ranges
+	if a.node == nil {
+		return nil
+	}
+	for _, t := range a.tables {
+		if err := t.setNode(*a.node, ranges); err != nil {
+			return err
+		}
+	}
+	return nil
+}
