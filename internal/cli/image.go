@@ -40,6 +40,7 @@ func imageCommand(o *options) *cobra.Command {
 			},
 		},
 		o.listImagesCommand(),
+		o.removeImagesCommand(),
 	)
 	return c
 }
@@ -69,6 +70,58 @@ func (o *options) listImagesCommand() *cobra.Command {
 	}
 	formatFlag(c, &output, controlsocket.Text, controlsocket.JSON)
 	return c
+}
+
+func (o *options) removeImagesCommand() *cobra.Command {
+	var force bool
+	c := &cobra.Command{
+		Use: "remove NAME...", Aliases: []string{"rm"}, Short: "Remove loaded or pulled images, and free their disk space",
+		Long: "NAME is written as in a pod, or is the ID of an image. An image with several tags stays until the last\n" +
+			"one is removed. An image that a pod uses is only removed with --force.",
+		Example: "  minato image remove myapp:dev nginx",
+		Args:    cobra.MinimumNArgs(1), ValidArgsFunction: o.imageNames,
+		RunE: func(c *cobra.Command, args []string) error {
+			client, err := o.client()
+			if err != nil {
+				return err
+			}
+			var errs []error
+			for _, name := range args {
+				removed, err := client.RemoveImage(c.Context(), name, force)
+				if errors.Is(err, controlsocket.ErrNotRunning) {
+					return err
+				}
+				if err != nil {
+					errs = append(errs, fmt.Errorf("remove %s: %w", name, err))
+				}
+				for _, ref := range removed {
+					fmt.Fprintln(c.OutOrStdout(), "removed", ref)
+				}
+			}
+			return errors.Join(errs...)
+		},
+	}
+	c.Flags().BoolVarP(&force, "force", "f", false,
+		"also remove an image that pods use, or all tags of an ID; running containers continue")
+	return c
+}
+
+// imageNames completes the names of loaded images, in the short form unless the word begins like the full one.
+func (o *options) imageNames(c *cobra.Command, _ []string, word string) (names []string, _ cobra.ShellCompDirective) {
+	ctx, cancel := context.WithTimeout(c.Context(), completionPatience)
+	defer cancel()
+	if client, err := o.client(); err == nil {
+		all, _ := client.Images(ctx)
+		for _, name := range all {
+			if !strings.HasPrefix(word, "docker.") {
+				name = strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/library/"), "docker.io/")
+			}
+			if name != images.PauseImage {
+				names = append(names, name)
+			}
+		}
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
 // load loads the images of an archive, or an image of the machine's own container engine.

@@ -78,6 +78,7 @@ func flagsOf(c instance.Config) (flags []string) {
 	if c.CertificateLifetime != 0 {
 		add("certificate-lifetime", c.CertificateLifetime.String())
 	}
+	add("registry-hosts", c.RegistryHosts)
 	add("kubeconfig", c.Kubeconfig)
 	return flags
 }

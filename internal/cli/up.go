@@ -96,6 +96,7 @@ func (f *upFlags) explainSettings(c *cobra.Command, cfg instance.Config) {
 	if flags := remembered(cfg, given); f.existed && len(flags) > 0 {
 		fmt.Fprintln(c.ErrOrStderr(), "minato: remembered from earlier starts:", strings.Join(flags, " "))
 	}
+	warnOfRegistryHosts(c.ErrOrStderr(), cfg.RegistryHosts)
 	if given("nodes") && given("node") && f.numNodes != len(cfg.Nodes) {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: --nodes %d is ignored, because --node names the nodes\n", f.numNodes)
 	}
@@ -162,6 +163,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"allow other machines to reach load balancer addresses, NodePorts and the API through this machine")
 	fl.Var(numberValue(&f.cfg.RegistryPort, 0, math.MaxUint16), "registry-port",
 		"serve an image registry at localhost:PORT, for docker push and development tools (default: none)")
+	fl.Var(oneValue(&f.cfg.RegistryHosts, "", parseFolder), "registry-hosts",
+		"folder with mirrors, private CAs and plain HTTP for registries, like /etc/containerd/certs.d (default: none)")
 	fl.Var(oneValue(&f.cfg.Kubeconfig, "", flagfile.FilePath), "kubeconfig",
 		"add the cluster to this kubeconfig (default $KUBECONFIG or ~/.kube/config)")
 	fl.Var(oneValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
@@ -197,6 +200,9 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 	f.existed = exists
 	want, given := old, c.Flags().Changed
 	if err := f.apply(&want, given); err != nil {
+		return want, &exitError{exitUsage, err}
+	}
+	if err := checkRegistryHosts(want.RegistryHosts, old.RegistryHosts); err != nil {
 		return want, &exitError{exitUsage, err}
 	}
 	if exists && want.Host != old.Host {
@@ -249,6 +255,7 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("lan-access"), &want.LANAccess, f.cfg.LANAccess)
 	set(given("registry-port"), &want.RegistryPort, f.cfg.RegistryPort)
 	set(given("certificate-lifetime"), &want.CertificateLifetime, f.cfg.CertificateLifetime)
+	set(given("registry-hosts"), &want.RegistryHosts, f.cfg.RegistryHosts)
 	set(want.Kubeconfig == "" || given("kubeconfig"), &want.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
 	set(given("ip-family") || len(want.Families) == 0, &want.Families, f.cfg.Families)
 	want.Families = slices.Clone(want.Families)

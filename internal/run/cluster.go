@@ -14,6 +14,7 @@ import (
 
 	"minato/internal/cluster/controllers"
 	"minato/internal/cluster/folders"
+	"minato/internal/cluster/images/garbage"
 	"minato/internal/cluster/images/unpack"
 	"minato/internal/cluster/kubelet"
 	"minato/internal/cluster/scheduler"
@@ -221,7 +222,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		},
 		Client: client, Services: core.Services().Lister(), ServicesSynced: core.Services().Informer().HasSynced,
 		ConfigMaps: core.ConfigMaps().Informer(), Secrets: core.Secrets().Informer(),
-		Runtime: runtime, Images: images, Exits: u.containerd.Exits,
+		Runtime: runtime, Images: images, Exits: u.containerd.Exits, Registries: u.containerd.Registries,
 		Withdrawn: u.fleet.Withdrawn, Settled: u.fleet.Settled,
 		ClusterDNS: u.cfg.DNSAddrs()[:1], ClusterDomain: u.cfg.ClusterDomain,
 		Serving: serving, ClientCA: api.ClientCA(), Volumes: folders.Dir(u.inst.VolumesDir()),
@@ -239,7 +240,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 
 // startControl starts the socket through which commands and the dashboard ask.
 func (u *up) startControl(pods func(context.Context) *kube.Pods) error {
-	_, unpacked, err := u.containerd.CRI(u.Context())
+	runtime, unpacked, err := u.containerd.CRI(u.Context())
 	if err != nil {
 		return err
 	}
@@ -258,6 +259,8 @@ func (u *up) startControl(pods func(context.Context) *kube.Pods) error {
 		Fleet: u.fleet, Network: u.network, Except: map[model.ServiceName]bool{model.DNSService: true}, Pods: pods,
 		Log: u.opt.Log})
 	answers.Images, answers.Load = loader.Names, loader.Load
+	answers.RemoveImage = garbage.Remover{Store: u.images, Runtime: runtime, Images: unpacked,
+		Untag: u.containerd.Untag}.Remove
 	answers.Backup = func(ctx context.Context, w io.Writer) error {
 		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().Objects(ctx))
 	}

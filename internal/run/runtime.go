@@ -47,6 +47,7 @@ func (u *up) startRuntime() (err error) {
 	u.runHTTP("pod attachment", socket, cni.Handler(attach.Attacher{Network: u.network, API: u.apiAddr(), Host: u.cfg.Host,
 		Services: u.cfg.ServiceCIDRs()}, u.opt.Log))
 	c := u.containerdConfig()
+	c.RegistryHosts = u.cfg.RegistryHosts
 	c.Mirror, c.MirrorAuth = "http://"+mirror.Addr().String(), authorization
 	if err := cni.Install(c.CNIBinDir(), c.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket()); err != nil {
 		return err
@@ -55,6 +56,7 @@ func (u *up) startRuntime() (err error) {
 		return err
 	}
 	u.OnClose(u.containerd.Close)
+	u.followRegistries()
 	return nil
 }
 

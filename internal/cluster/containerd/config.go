@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/util/version"
 
+	"minato/internal/cluster/containerd/registries"
 	"minato/internal/sys/atomicfile"
 )
 
@@ -25,6 +26,8 @@ type Config struct {
 	MirrorAuth string // header Authorization of requests to the mirror
 	CgroupRoot string // optional: parent of all pods' cgroups, removed with them
 	Log        *slog.Logger
+
+	RegistryHosts string // optional: the user's folder of registry settings, see package registries
 }
 
 // Socket returns the path of the gRPC socket.
@@ -173,9 +176,7 @@ func (c Config) settings() (settings, error) {
 
 // write writes the configuration, and reports whether containerd's own file has changed.
 func (c Config) write(v *version.Version) (changed bool, err error) {
-	// containerd reads the file hosts.toml at every pull. In the folder _default, it is for all registries.
-	hosts := filepath.Join(c.Dir, "certs.d", "_default")
-	for _, dir := range []string{hosts, c.RunDir} {
+	for _, dir := range []string{c.Dir, c.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return false, err
 		}
@@ -188,19 +189,16 @@ func (c Config) write(v *version.Version) (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if _, err := update(filepath.Join(hosts, "hosts.toml"), c.mirror()); err != nil {
+	if _, err := c.registries(v).Sync(); err != nil {
 		return false, err
 	}
 	return update(c.files().config, text)
 }
 
-// mirror returns the settings that make the mirror the first host of every registry.
-func (c Config) mirror() string {
-	if c.Mirror == "" {
-		return ""
-	}
-	return fmt.Sprintf("[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n"+
-		"[host.%[1]q.header]\n  authorization = %[2]q\n", c.Mirror, c.MirrorAuth)
+// registries returns containerd's folder of registry settings.
+func (c Config) registries(v *version.Version) *registries.Folder {
+	return &registries.Folder{Source: c.RegistryHosts, Dir: filepath.Join(c.Dir, "certs.d"), Mirror: c.Mirror,
+		MirrorAuth: c.MirrorAuth, Containerd1: v.Major() < 2}
 }
 
 // update writes a file if its content is not text, and reports whether it wrote it.

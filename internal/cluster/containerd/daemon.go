@@ -20,6 +20,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 	internalapi "k8s.io/cri-api/pkg/apis"
 	criclient "k8s.io/cri-client/pkg"
+
+	"minato/internal/cluster/containerd/registries"
 )
 
 // errStart marks the errors of a containerd that was started but did not become ready.
@@ -32,6 +34,8 @@ const (
 
 // Daemon is a running containerd. Its methods are safe for concurrent use.
 type Daemon struct {
+	Registries *registries.Folder
+
 	cfg        Config
 	files      files
 	cancel     context.CancelFunc
@@ -79,7 +83,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 	}
 	cfg.Log.Info("containerd is running", "adopted", adopted, "version", v.String(),
 		"after", time.Since(start).Round(time.Millisecond))
-	d := &Daemon{cfg: cfg, files: f, cancel: cancel}
+	d := &Daemon{Registries: cfg.registries(v), cfg: cfg, files: f, cancel: cancel}
 	d.supervised.Go(func() { d.supervise(supervising, ended) })
 	d.repair(ctx)
 	return d, nil

@@ -64,6 +64,8 @@ type Config struct {
 
 	Runtime internalapi.RuntimeService
 	Images  internalapi.ImageManagerService
+	// Registries, optional, are the runtime's settings for mirrors and private CAs.
+	Registries Registries
 	// Exits, optional, calls exited with the ID of each container that exits, and returns when its connection breaks: see
 	// containerd.Daemon. Without it, an exit is noticed within a second.
 	Exits func(ctx context.Context, exited func(id string)) error
@@ -182,6 +184,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 	stopper := &containerStopper{runtime: runtime, monitor: monitor, hooks: hooks, recorder: recorder, log: cfg.Log,
 		begun: begun, withdrawn: cfg.Withdrawn, settled: cfg.Settled}
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
+	images.registries = cfg.Registries
 	configs := &podConfigs{
 		client: cfg.Client, runtime: runtime, images: images, volumes: volumes, domain: cfg.ClusterDomain,
 		seccompDir: cfg.SeccompDir, nodeIsHost: cfg.Netns.IsHost(), memory: memory.Value(),

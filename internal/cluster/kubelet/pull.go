@@ -41,12 +41,22 @@ const (
 // pullNotice is how long a failed pull shows as ErrImagePull before it shows as ImagePullBackOff.
 const pullNotice = 2 * time.Second
 
+// Registries are the runtime's settings for registries, see registries.Folder.
+type Registries interface {
+	// Refresh makes the runtime use the current settings.
+	Refresh()
+	// Diagnose reports whether a registry has settings, and what is wrong with them or with their hosts.
+	Diagnose(ctx context.Context, registry string) (configured bool, problem error)
+}
+
 // imagePuller pulls the images of containers, and delays the next attempt after a failure.
 type imagePuller struct {
 	client   kubernetes.Interface
 	images   internalapi.ImageManagerService
 	recorder *recorder
 	log      *slog.Logger
+
+	registries Registries // may be nil
 
 	backOff *flowcontrol.Backoff
 	mu      sync.Mutex
@@ -120,6 +130,9 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 		return "", &startError{reason: reasonErrImagePull, message: err.Error()}
 	}
 	p.recorder.container(pod, c, v1.EventTypeNormal, events.PullingImage, fmt.Sprintf("Pulling image %q", c.Image))
+	if p.registries != nil {
+		p.registries.Refresh()
+	}
 	start := time.Now()
 	var ref string
 	for _, auth := range auths {
@@ -133,9 +146,7 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 		}
 		message := status.Convert(err).Message()
 		if status.Code(err) == codes.NotFound {
-			if err := askRegistry(ctx, name, auths[len(auths)-1]); err != nil {
-				message = err.Error()
-			}
+			message = p.explainNotFound(ctx, name, repository, auths[len(auths)-1], message)
 		}
 		p.recorder.container(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
 			fmt.Sprintf("Failed to pull image %q: %s", c.Image, message))
@@ -149,6 +160,25 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 			response.GetImage().GetSize()))
 	p.succeed(key)
 	return ref, nil
+}
+
+// explainNotFound improves the runtime's message about an image that it did not find. A registry with settings is not
+// asked directly, because that would bypass its mirrors and its CA.
+func (p *imagePuller) explainNotFound(ctx context.Context, image, repository string, auth *cri.AuthConfig,
+	message string) string {
+	if p.registries != nil {
+		registry, _, _ := strings.Cut(repository, "/")
+		switch configured, problem := p.registries.Diagnose(ctx, registry); {
+		case problem != nil:
+			return message + "; " + problem.Error()
+		case configured:
+			return message
+		}
+	}
+	if err := askRegistry(ctx, image, auth); err != nil {
+		return err.Error()
+	}
+	return message
 }
 
 // askRegistry returns what is wrong with an image that was not found, or with its registry. containerd 2 asks minato

@@ -244,6 +244,8 @@ type Config struct {
 	Kubeconfig   string         `json:"kubeconfig,omitempty"`   // path of a second kubeconfig
 	// CertificateLifetime is how long new certificates last; zero means two years.
 	CertificateLifetime time.Duration `json:"certificateLifetime,omitempty"`
+	// RegistryHosts is the absolute path of a folder like containerd's certs.d, or empty.
+	RegistryHosts string `json:"registryHosts,omitempty"`
 }
 
 // StateVersion is the version of the state folder's format. It increases whenever older programs can no longer read it.

@@ -107,6 +107,12 @@ func (c *Client) Load(ctx context.Context, r io.Reader) (images []string, err er
 	return ask[[]string](ctx, c, http.MethodPost, "/images", nil, r)
 }
 
+// RemoveImage removes an image, and returns the names that are gone. With force, it may be in use.
+func (c *Client) RemoveImage(ctx context.Context, name string, force bool) ([]string, error) {
+	return ask[[]string](ctx, c, http.MethodDelete, "/images", url.Values{"name": {name}, "force": {fmt.Sprint(force)}},
+		nil)
+}
+
 // ask sends a request and reads the answer as JSON.
 func ask[T any](ctx context.Context, c *Client, method, path string, q url.Values, body io.Reader) (answer T,
 	err error) {

@@ -68,8 +68,10 @@ type Backend struct {
 	Services func(ctx context.Context, namespace string) []string
 	Images   func(ctx context.Context) ([]string, error)
 	Load     func(ctx context.Context, r io.Reader) ([]string, error)
-	Backup   func(ctx context.Context, w io.Writer) error
-	Page     http.Handler // serves the paths below /dashboard
+	// RemoveImage removes an image, and returns the names that are gone. With force, it may be in use.
+	RemoveImage func(ctx context.Context, name string, force bool) ([]string, error)
+	Backup      func(ctx context.Context, w io.Writer) error
+	Page        http.Handler // serves the paths below /dashboard
 }
 
 // ErrNotFound marks an error which means that the requested object does not exist.
@@ -134,6 +136,9 @@ func (b Backend) routes() http.Handler {
 	}))
 	mux.HandleFunc("GET /images", answers(func(r *http.Request) (any, error) { return b.Images(r.Context()) }))
 	mux.HandleFunc("POST /images", answers(func(r *http.Request) (any, error) { return b.Load(r.Context(), r.Body) }))
+	mux.HandleFunc("DELETE /images", answers(func(r *http.Request) (any, error) {
+		return b.RemoveImage(r.Context(), r.URL.Query().Get("name"), r.URL.Query().Get("force") == "true")
+	}))
 	if b.Page != nil {
 		mux.Handle("GET /dashboard/", http.StripPrefix("/dashboard", b.Page))
 	}

@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+
+	"minato/internal/cluster/containerd/registries"
+	"minato/internal/text/flagfile"
+)
+
+// parseFolder returns an absolute path, because later starts may have another current folder.
+func parseFolder(text string) (string, error) {
+	path, err := flagfile.Path(text)
+	if err != nil || path == "" {
+		return "", err
+	}
+	return filepath.Abs(path)
+}
+
+// checkRegistryHosts refuses a new folder with broken files. The folder of an earlier start is accepted, so that one
+// broken file does not keep the whole cluster down after a reboot.
+func checkRegistryHosts(dir, earlier string) error {
+	if dir == earlier {
+		return nil
+	}
+	var errs []error
+	for _, p := range registries.Check(dir) {
+		if p.Broken {
+			errs = append(errs, fmt.Errorf("--registry-hosts: %w", p.Err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func warnOfRegistryHosts(w io.Writer, dir string) {
+	for _, p := range registries.Check(dir) {
+		fmt.Fprintln(w, "minato:", p)
+	}
+}

@@ -1,0 +1,158 @@
+// Package registries writes containerd's settings for registries (its docs/hosts.md).
+//
+// containerd reads only one folder for a registry, and the mirror of loaded images must be its first host. So each of
+// the user's folders is copied, with that mirror in front. If a folder is broken, its copy has only that mirror:
+// containerd itself would ignore the file, and pull from a registry that the user wanted to avoid.
+package registries
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"minato/internal/sys/atomicfile"
+)
+
+const (
+	defaultFolder = "_default" // for all registries without a folder of their own
+	hostsFile     = "hosts.toml"
+)
+
+// Problem is something wrong in the user's folder.
+type Problem struct {
+	Err      error // names the file
+	Broken   bool  // false for a setting that is only ignored
+	registry string
+}
+
+func (p Problem) String() string {
+	switch {
+	case !p.Broken:
+		return p.Err.Error()
+	case p.registry == defaultFolder:
+		return fmt.Sprintf("%v; pulls fail until you fix this, or start with another --registry-hosts", p.Err)
+	}
+	return fmt.Sprintf("%v; pulls from %s fail until you fix this", p.Err, p.registry)
+}
+
+// Check returns the problems of a user's folder. The empty path has none.
+func Check(source string) []Problem { return problems(readAll(source)) }
+
+func problems(all map[string]registry) (found []Problem) {
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if err := all[name].err; err != nil {
+			found = append(found, Problem{err, true, name})
+		}
+		for _, err := range all[name].ignored {
+			found = append(found, Problem{err, false, name})
+		}
+	}
+	return found
+}
+
+// readAll returns the user's settings by the names of their folders.
+func readAll(source string) map[string]registry {
+	all := map[string]registry{}
+	if source == "" {
+		return all
+	}
+	entries, err := os.ReadDir(source)
+	if err != nil {
+		all[defaultFolder] = registry{err: err}
+	}
+	var misplaced error
+	for _, entry := range entries {
+		name, path := entry.Name(), filepath.Join(source, entry.Name())
+		switch info, err := os.Stat(path); { // follows links
+		case strings.HasPrefix(name, "."):
+		case err != nil:
+			all[name] = registry{err: err}
+		case info.IsDir():
+			all[name] = read(path)
+		case name == hostsFile, filepath.Ext(name) == ".crt" && misplaced == nil:
+			misplaced = fmt.Errorf("%s must be in a folder with the name of its registry, such as %s", path,
+				filepath.Join(source, "docker.io"))
+		}
+	}
+	if misplaced != nil && len(all) == 0 { // beside folders, it may be a CA that they share
+		all[defaultFolder] = registry{err: misplaced}
+	}
+	return all
+}
+
+// Folder is the folder that containerd reads at every pull. Its methods are safe for concurrent use.
+type Folder struct {
+	Source      string // the user's folder; empty for none
+	Dir         string // containerd's folder; all other files in it are removed
+	Mirror      string // URL of the mirror of loaded images; empty for none
+	MirrorAuth  string // header Authorization of requests to that mirror
+	Containerd1 bool   // the reader is containerd 1.x
+
+	mu sync.Mutex
+}
+
+// Refresh is Sync for callers that leave the report to others.
+func (f *Folder) Refresh() {
+	if f.Source != "" {
+		_, _ = f.Sync()
+	}
+}
+
+// Sync copies the user's current settings, and returns their problems. It writes only files that have changed.
+func (f *Folder) Sync() ([]Problem, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	all := readAll(f.Source)
+	all[defaultFolder] = all[defaultFolder] // also without settings, it has the mirror
+	var errs []error
+	for name, r := range all {
+		errs = append(errs, writeFolder(filepath.Join(f.Dir, name), f.render(r)))
+	}
+	if err := cmp.Or(errors.Join(errs...), removeOthers(f.Dir, all)); err != nil {
+		return problems(all), fmt.Errorf("write the registry settings: %w", err)
+	}
+	return problems(all), nil
+}
+
+// writeFolder makes dir contain exactly these files. A new folder appears with all of them, because containerd would
+// take an empty one as "no mirror".
+func writeFolder(dir string, files map[string][]byte) error {
+	target := dir
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+		dir = filepath.Join(filepath.Dir(dir), ".new")
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(files)) { // ca-N.pem before the hosts.toml that names it
+		file := filepath.Join(dir, name)
+		if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, files[name]) {
+			continue
+		}
+		if err := atomicfile.Write(file, files[name]); err != nil {
+			return err
+		}
+	}
+	if err := removeOthers(dir, files); err != nil || dir == target {
+		return err
+	}
+	return os.Rename(dir, target)
+}
+
+func removeOthers[T any](dir string, keep map[string]T) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		if _, ok := keep[entry.Name()]; !ok {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, entry.Name())))
+		}
+	}
+	return err
+}

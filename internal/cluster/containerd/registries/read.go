@@ -1,0 +1,261 @@
+package registries
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/BurntSushi/toml"
+	"golang.org/x/net/http/httpguts"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// registry holds the settings of one folder.
+type registry struct {
+	hosts   []host // in the order in which they are tried
+	server  host   // tried last; without a URL, it is the registry itself
+	err     error  // why the folder cannot be used
+	ignored []error
+}
+
+// host has the keys of a host in hosts.toml.
+type host struct {
+	Capabilities []string          `toml:"capabilities"`
+	CA           values            `toml:"ca"`
+	Client       keyPairs          `toml:"client"`
+	SkipVerify   *bool             `toml:"skip_verify"`
+	Header       map[string]values `toml:"header"`
+	OverridePath bool              `toml:"override_path"`
+	DialTimeout  string            `toml:"dial_timeout"`
+
+	url          string
+	authorities  []byte // the content of the files in CA
+	certificates []tls.Certificate
+}
+
+var capabilities = []string{"pull", "resolve", "push"}
+
+// values is a string or a list of strings.
+type values []string
+
+func (v *values) UnmarshalTOML(data any) error {
+	*v = values{}
+	for _, item := range asList(data) {
+		text, ok := item.(string)
+		if !ok {
+			return errors.New("must be a string or a list of strings")
+		}
+		*v = append(*v, text)
+	}
+	return nil
+}
+
+// keyPairs are the files of client certificates, each with the file of its key.
+type keyPairs [][2]string
+
+func (p *keyPairs) UnmarshalTOML(data any) error {
+	for _, item := range asList(data) {
+		var files values
+		if err := files.UnmarshalTOML(item); err != nil || len(files) == 0 || len(files) > 2 {
+			return errors.New(`must be "FILE" or [["CERTIFICATE", "KEY"]]`)
+		}
+		*p = append(*p, [2]string{files[0], cmp.Or(files[len(files)-1], files[0])}) // one file may have both
+	}
+	return nil
+}
+
+func asList(data any) []any {
+	if list, ok := data.([]any); ok {
+		return list
+	}
+	return []any{data}
+}
+
+// read reads the folder of one registry.
+func read(dir string) (r registry) {
+	file := filepath.Join(dir, hostsFile)
+	text, err := readText(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		if _, missing := os.Lstat(file); missing != nil { // a link to nothing is an error
+			file, err = dir, nil
+		}
+	}
+	if err != nil {
+		return registry{err: err}
+	}
+	unknown, err := r.parse(text)
+	for _, key := range unknown {
+		r.ignored = append(r.ignored, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, key))
+	}
+	// containerd 1.6 also reads Docker's files beside a hosts.toml without hosts.
+	if err == nil && len(r.hosts)+len(r.server.CA)+len(r.server.Client) == 0 {
+		err = r.server.addDockerFiles(dir)
+		if err == nil && file == dir && len(r.server.CA)+len(r.server.Client) == 0 {
+			r.ignored = append(r.ignored, fmt.Errorf("%s has no effect; add a hosts.toml or a ca.crt", dir))
+		}
+	}
+	err = cmp.Or(err, r.server.load(dir))
+	for i := range r.hosts {
+		err = cmp.Or(err, r.hosts[i].load(dir))
+	}
+	if err != nil {
+		return registry{err: fmt.Errorf("%s: %w", file, err)}
+	}
+	return r
+}
+
+// parse reads a hosts.toml, and returns its unknown keys.
+func (r *registry) parse(text []byte) (unknown []toml.Key, err error) {
+	var file struct {
+		host
+		Server string          `toml:"server"`
+		Hosts  map[string]host `toml:"host"`
+	}
+	text = bytes.ReplaceAll(text, []byte("\u00a0"), []byte(" ")) // no-break spaces, as copied from a web page
+	meta, err := toml.Decode(string(text), &file)
+	if err != nil {
+		return nil, err
+	}
+	r.server = file.host
+	r.server.url = file.Server
+	for _, key := range meta.Keys() { // in the order of the file
+		if last := len(key) - 1; key[last] == "header" && last%2 == 0 && meta.Type(key...) != "Hash" {
+			return nil, fmt.Errorf("%s must be a table of names and values", key) // package toml would drop it silently
+		}
+		if !strings.EqualFold(key[0], "host") {
+			continue
+		}
+		if len(key) == 1 {
+			if meta.Type(key...) != "Hash" {
+				return nil, errors.New(`a host must be written as [host."URL"]`)
+			}
+			continue
+		}
+		if h, ok := file.Hosts[key[1]]; ok {
+			if h.url = key[1]; h.url == "" {
+				return nil, errors.New("a host has no URL")
+			}
+			r.hosts = append(r.hosts, h)
+			delete(file.Hosts, h.url)
+		}
+	}
+	for _, key := range meta.Undecoded() {
+		if len(key) > 2 && key[0] == "host" && meta.Type(key...) == "Hash" && !strings.ContainsAny(key[1], ".:") {
+			return nil, fmt.Errorf(`the URL in [%s] needs quotes: [host."URL"]`, key)
+		}
+		unknown = append(unknown, key)
+	}
+	return unknown, nil
+}
+
+// addDockerFiles adds the certificates of a folder as in /etc/docker/certs.d.
+func (h *host) addDockerFiles(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		switch name := entry.Name(); {
+		case entry.IsDir():
+		case filepath.Ext(name) == ".crt":
+			h.CA = append(h.CA, name)
+		case filepath.Ext(name) == ".cert":
+			key := strings.TrimSuffix(name, ".cert") + ".key"
+			if _, err := os.Stat(filepath.Join(dir, key)); err != nil {
+				key = name
+			}
+			h.Client = append(h.Client, [2]string{name, key})
+		}
+	}
+	return err
+}
+
+// check returns an error for every setting that would make containerd ignore the file.
+func (h *host) check() error {
+	if h.url != "" {
+		if u, err := h.parseURL(); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+			return fmt.Errorf("%q is not a URL such as https://registry.example.com:5000", h.url)
+		}
+	}
+	for _, c := range h.Capabilities {
+		if c := strings.ToLower(c); !slices.Contains(capabilities, c) && c != "referrers" {
+			return fmt.Errorf("unknown capability %q; use pull, resolve or push", c)
+		}
+	}
+	for name := range h.Header {
+		if !httpguts.ValidHeaderFieldName(name) {
+			return fmt.Errorf("invalid name of a header: %q", name)
+		}
+	}
+	if _, err := time.ParseDuration(cmp.Or(h.DialTimeout, "0")); err != nil {
+		return fmt.Errorf("dial_timeout: %w", err)
+	}
+	return nil
+}
+
+func (h *host) parseURL() (*url.URL, error) {
+	if !strings.Contains(h.url, "://") && !strings.HasPrefix(h.url, "http") { // containerd tests only the prefix
+		return url.Parse("https://" + h.url)
+	}
+	return url.Parse(h.url)
+}
+
+// load checks the settings, and reads the files that they name. Paths are absolute afterwards.
+func (h *host) load(dir string) error {
+	if err := h.check(); err != nil {
+		return err
+	}
+	for i, c := range h.Capabilities {
+		if strings.EqualFold(c, "referrers") { // older versions of containerd refuse it
+			h.Capabilities[i] = "push" // pulls need neither, and an empty list would mean all
+		}
+	}
+	absolute := func(path string) string {
+		if filepath.IsAbs(path) {
+			return path
+		}
+		return filepath.Join(dir, path)
+	}
+	for _, file := range h.CA {
+		text, err := readText(absolute(file))
+		if err != nil {
+			return fmt.Errorf("read the CA: %w", err)
+		}
+		if !x509.NewCertPool().AppendCertsFromPEM(text) {
+			return fmt.Errorf("%s has no certificate in PEM format", absolute(file))
+		}
+		h.authorities = slices.Concat(h.authorities, text, []byte("\n"))
+	}
+	for i, pair := range h.Client {
+		h.Client[i] = [2]string{absolute(pair[0]), absolute(pair[1])}
+		certificate, err := tls.LoadX509KeyPair(h.Client[i][0], h.Client[i][1])
+		if err != nil {
+			return fmt.Errorf("read the client certificate %s: %w", h.Client[i][0], err)
+		}
+		h.certificates = append(h.certificates, certificate)
+	}
+	return nil
+}
+
+// readText returns the content of a file as UTF-8, without a byte order mark.
+func readText(file string) ([]byte, error) {
+	if info, err := os.Stat(file); err == nil && (!info.Mode().IsRegular() || info.Size() > 4<<20) {
+		return nil, fmt.Errorf("%s must be a file of at most 4 MiB", file)
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	if text, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), text); err != nil {
+		return nil, fmt.Errorf("decode %s: %w", file, err)
+	}
+	return bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n")), nil
+}

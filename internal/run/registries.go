@@ -1,0 +1,46 @@
+package run
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"minato/internal/apply/status"
+)
+
+// followRegistries reports broken registry settings. The kubelets also read the settings before each pull.
+func (u *up) followRegistries() {
+	const period = 5 * time.Second
+	if u.cfg.RegistryHosts == "" {
+		return
+	}
+	var reported []status.Finding
+	report := func() {
+		var findings []status.Finding
+		problems, err := u.containerd.Registries.Sync()
+		if err != nil {
+			findings = append(findings, status.Finding{Part: "registries", Text: err.Error(), Broken: true})
+		}
+		for _, p := range problems {
+			findings = append(findings, status.Finding{Part: "registries", Text: p.String(), Broken: p.Broken})
+		}
+		for _, f := range findings {
+			if !slices.Contains(reported, f) {
+				u.opt.Log.Warn("the registry settings have a problem", "error", f.Text)
+			}
+		}
+		reported = findings
+		u.board.Observe("registries", findings...)
+	}
+	report()
+	u.Run("registry settings", func(ctx context.Context) error {
+		for {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-time.After(period):
+				report()
+			}
+		}
+	})
+}
