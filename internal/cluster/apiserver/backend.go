@@ -18,6 +18,7 @@ import (
 
 	"minato/internal/cluster/apiserver/store"
 	"minato/internal/cluster/apiserver/watchhistory"
+	"minato/internal/sys/wake"
 )
 
 // backend connects upstream's storage of one resource to the store in this process. Upstream's own factory would open
@@ -53,10 +54,15 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 	if err != nil {
 		return nil, nil, err
 	}
+	changed := wake.New()
+	keyOfChange := func(o runtime.Object) (string, error) { // the cache calls it for every event
+		changed.Notify()
+		return key(o)
+	}
 	c, err := cacher.NewCacherFromConfig(cacher.Config{
 		Storage: s, Versioner: storage.APIObjectVersioner{}, GroupResource: cfg.GroupResource,
 		EventsHistoryWindow: cfg.EventsHistoryWindow,
-		ResourcePrefix:      prefix, KeyFunc: key, NewFunc: newObject, NewListFunc: newList,
+		ResourcePrefix:      prefix, KeyFunc: keyOfChange, NewFunc: newObject, NewListFunc: newList,
 		GetAttrsFunc: attrs, IndexerFuncs: triggers, Indexers: indexers, Codec: cfg.Codec,
 	})
 	if err != nil {
@@ -70,7 +76,7 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
 	}
 	trimming, stopTrimming := context.WithCancel(context.Background())
-	go history.Run(trimming)
+	go history.Run(trimming, changed)
 	d := cacher.NewCacheDelegator(c, s)
 	return d, sync.OnceFunc(func() { stopTrimming(); d.Stop(); c.Stop(); destroy() }), nil
 }

@@ -1,6 +1,6 @@
 // Package watchhistory frees old events in upstream's watch cache. The cache grows its ring of events in a burst, and
 // shrinks it only when later events have filled it. So a cluster that becomes quiet keeps the objects of its largest
-// burst for ever.
+// burst for ever. The cache also has no limit in bytes.
 //
 // Upstream has no method for this, and a new cache would end all watches. So the package changes private fields, under
 // upstream's lock. New checks their names and types.
@@ -15,10 +15,14 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/storage/cacher"
 )
 
-// History is the ring of events of one watch cache.
+// batchTime lets an announced change reach the ring, and collects the changes of a burst.
+const batchTime = 100 * time.Millisecond
+
+// History is the ring of events of one watch cache. Only one goroutine may trim it.
 type History struct {
 	cacher *cacher.Cacher
 
@@ -28,6 +32,10 @@ type History struct {
 	capacity, least, start, end *int
 	removed                     *bool
 	fresh                       *time.Duration // how long upstream promises to keep an event
+
+	first int   // the event that sizes begins with
+	sizes []int // of the events that were measured
+	bytes int   // the sum of sizes
 }
 
 // New finds the history of a cache. It fails if a new version of upstream has other fields.
@@ -47,6 +55,7 @@ func New(c *cacher.Cacher) (*History, error) {
 		find(cache, "lowerBoundCapacity", &h.least), find(cache, "startIndex", &h.start),
 		find(cache, "endIndex", &h.end), find(cache, "removedEventSinceRelist", &h.removed),
 		find(cache, "eventFreshDuration", &h.fresh),
+		find(event, "Object", new(*runtime.Object)), find(event, "PrevObject", new(*runtime.Object)),
 		find(event, "RecordTime", new(*time.Time)), find(event, "ResourceVersion", new(*uint64)))
 }
 
@@ -64,8 +73,8 @@ func find[T any](of reflect.Value, name string, pointer **T) error {
 	return nil
 }
 
-// Run trims the history every minute until ctx ends.
-func (h *History) Run(ctx context.Context) {
+// Run trims the history until ctx ends: by age every minute, and by size soon after each change.
+func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
 	for {
@@ -74,7 +83,10 @@ func (h *History) Run(ctx context.Context) {
 			return
 		case now := <-tick.C:
 			h.Trim(now)
+		case <-changed:
+			time.Sleep(batchTime)
 		}
+		h.limitBytes()
 	}
 }
 
@@ -90,17 +102,26 @@ func (h *History) Trim(now time.Time) {
 	if capacity == *h.capacity {
 		return
 	}
-	if start := *h.end - capacity; start > *h.start {
-		*h.start, *h.removed = start, true
-		// The cache also has a snapshot of all objects for each event. Compact fails only for a malformed number.
-		_ = h.cacher.Compact(strconv.FormatUint(h.event(start).Elem().FieldByName("ResourceVersion").Uint(), 10))
-	}
+	h.dropBefore(*h.end - capacity)
 	ring := reflect.MakeSlice(h.ring.Type(), capacity, capacity)
 	for i := *h.start; i < *h.end; i++ {
 		ring.Index(i % capacity).Set(h.event(i))
 	}
 	h.ring.Set(ring)
 	*h.capacity = capacity
+}
+
+// dropBefore frees the events before start, which must be an event itself. The caller holds the lock.
+func (h *History) dropBefore(start int) {
+	if start <= *h.start {
+		return
+	}
+	for ; *h.start < start; *h.start++ {
+		h.event(*h.start).SetZero()
+	}
+	*h.removed = true
+	// The cache also has a snapshot of all objects for each event. Compact fails only for a malformed number.
+	_ = h.cacher.Compact(strconv.FormatUint(h.event(start).Elem().FieldByName("ResourceVersion").Uint(), 10))
 }
 
 func (h *History) event(i int) reflect.Value { return h.ring.Index(i % *h.capacity) }

@@ -1,0 +1,73 @@
+package watchhistory
+
+import "reflect"
+
+// maxBytes limits the objects in the events of one cache. Upstream keeps all events of 75 s, which is gigabytes if a
+// client changes a large object in a loop.
+const maxBytes = 32 << 20
+
+// limitBytes drops the oldest events while all of them together exceed maxBytes. The newest event always stays.
+func (h *History) limitBytes() {
+	// Events never change, so they can be measured without the lock.
+	h.lock.RLock()
+	h.forget(*h.start)
+	var added []reflect.Value
+	for i := h.first + len(h.sizes); i < *h.end; i++ {
+		added = append(added, h.event(i).Elem())
+	}
+	h.lock.RUnlock()
+	for _, event := range added {
+		// The previous object is usually that of an earlier event, so only the larger of the two counts.
+		size := max(sizeOf(event.FieldByName("Object")), sizeOf(event.FieldByName("PrevObject")))
+		h.sizes, h.bytes = append(h.sizes, size), h.bytes+size
+	}
+	if h.bytes <= maxBytes {
+		return
+	}
+	for h.bytes > maxBytes && len(h.sizes) > 1 {
+		h.forget(h.first + 1)
+	}
+	h.lock.Lock()
+	defer h.lock.Unlock()
+	h.dropBefore(h.first)
+}
+
+// forget stops counting the events before start.
+func (h *History) forget(start int) {
+	for ; h.first < start && len(h.sizes) > 0; h.first++ {
+		h.sizes, h.bytes = h.sizes[1:], h.bytes-h.sizes[0]
+	}
+	h.first = max(h.first, start)
+}
+
+// sizeOf estimates the memory that a value points to. The API's internal types have no method for this. Private fields
+// are skipped, because they may point to shared values, such as a time zone.
+func sizeOf(v reflect.Value) (size int) {
+	switch v.Kind() {
+	case reflect.String:
+		return v.Len()
+	case reflect.Pointer, reflect.Interface:
+		if !v.IsNil() {
+			return int(v.Elem().Type().Size()) + sizeOf(v.Elem())
+		}
+	case reflect.Slice:
+		size = v.Cap() * int(v.Type().Elem().Size())
+		if v.Type().Elem().Kind() != reflect.Uint8 {
+			for i := range v.Len() {
+				size += sizeOf(v.Index(i))
+			}
+		}
+	case reflect.Map:
+		size = v.Len() * int(v.Type().Key().Size()+v.Type().Elem().Size())
+		for entry := v.MapRange(); entry.Next(); {
+			size += sizeOf(entry.Key()) + sizeOf(entry.Value())
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if field := v.Field(i); field.CanInterface() {
+				size += sizeOf(field)
+			}
+		}
+	}
+	return size
+}
