@@ -20,7 +20,8 @@ func (b *builder) nodes(ctx context.Context) {
 	core := b.inf.Core().V1()
 
 	// A new Node needs no longer grace period than others, because its kubelet is in this process.
-	lifecycle, err := nodelifecycle.NewNodeLifecycleController(ctx, b.inf.Coordination().V1().Leases(), core.Pods(),
+	leases := heartbeats{b.inf.Coordination().V1().Leases()}
+	lifecycle, err := nodelifecycle.NewNodeLifecycleController(ctx, leases, core.Pods(),
 		core.Nodes(), b.inf.Apps().V1().DaemonSets(), b.client,
 		b.cfg.NodeMonitorPeriod, b.cfg.NodeMonitorGrace, b.cfg.NodeMonitorGrace, evictionRate, secondaryEvictionRate,
 		largeCluster, unhealthyZone)
