@@ -32,7 +32,7 @@ func (u *up) startAPI() error {
 		return err
 	}
 	u.api.Store(api)
-	u.Run("size of the store", u.reportStore)
+	u.Run("size of the store", func(ctx context.Context) error { return reportStore(ctx, u.board, api.Full) })
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
 	ctx, cancel := context.WithTimeoutCause(u.Context(), waitLimit, fmt.Errorf("gave up after %v", waitLimit))
 	defer cancel()

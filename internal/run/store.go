@@ -7,14 +7,14 @@ import (
 	"minato/internal/apply/status"
 )
 
-// reportStore shows in `minato status` whether the store is full.
-func (u *up) reportStore(ctx context.Context) error {
+// reportStore shows in `minato status` whether the store is full, until ctx ends.
+func reportStore(ctx context.Context, board *status.Board, full func() error) error {
 	for {
 		var findings []status.Finding
-		if err := u.api.Load().Full(); err != nil {
+		if err := full(); err != nil {
 			findings = append(findings, status.Finding{Part: "store", Text: err.Error(), Broken: true})
 		}
-		u.board.Observe("store", findings...)
+		board.Observe("store", findings...)
 		select {
 		case <-ctx.Done():
 			return nil

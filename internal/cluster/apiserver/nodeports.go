@@ -14,8 +14,8 @@ import (
 )
 
 // portRepairInterval is shorter than upstream's 3 minutes. A port is released three intervals after it was first seen
-// without a Service, which is still longer than any request can take.
-const portRepairInterval = 30 * time.Second
+// without a Service, which is still longer than any request can take. Tests shorten it.
+var portRepairInterval = 30 * time.Second
 
 func (r PortRange) upstream() utilnet.PortRange {
 	return utilnet.PortRange{Base: int(r.First), Size: int(r.Last) - int(r.First) + 1}
@@ -24,13 +24,14 @@ func (r PortRange) upstream() utilnet.PortRange {
 // repairNodePorts runs upstream's repair loop until ctx ends. When two updates of a Service race, the one that is
 // repeated can leak a port, or release a port that is still in use.
 func (s *Server) repairNodePorts(ctx context.Context) {
-	repair := portcontroller.NewRepair(portRepairInterval, servicesWithPorts{s.client.CoreV1().Services(""), ctx},
+	interval := portRepairInterval
+	repair := portcontroller.NewRepair(interval, servicesWithPorts{s.client.CoreV1().Services(""), ctx},
 		s.client.EventsV1(), s.cfg.NodePorts.upstream(), s.nodePorts)
 	stop := make(chan struct{})
 	context.AfterFunc(ctx, func() { close(stop) })
 	s.running.Go(func() {
 		select {
-		case <-time.After(portRepairInterval): // reservePorts has just done the first round's work
+		case <-time.After(interval): // reservePorts has just done the first round's work
 			repair.RunUntil(func() {}, stop)
 		case <-stop:
 		}
