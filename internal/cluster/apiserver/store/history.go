@@ -31,6 +31,7 @@ type housekeeper struct {
 	sizeMark   int64 // the revision at the last step
 	reclaimed  int64 // meter.written when all history was last deleted
 	stepped    int64 // meter.written at the last step
+	committed  int64 // meter.written at the last forced commit
 	lastDefrag time.Time
 }
 

@@ -26,6 +26,11 @@ func (s *Store) inUse() int64 { return s.etcd.Server.Backend().SizeInUse() }
 // whole database, so a full store is examined again only if it may have shrunk, or at a tick: Events expire unnoticed.
 func (h *housekeeper) makeRoom(ctx context.Context, tick bool) error {
 	m := h.meter
+	// inUse misses the writes that etcd has not committed yet, and no later write may come to show them.
+	if written := m.written.Load(); h.inUse()+written-h.committed > m.quota {
+		h.etcd.Server.Backend().ForceCommit()
+		h.committed = written
+	}
 	size := h.inUse()
 	if size > m.quota && (m.freed.Swap(false) || tick || m.excess.Load() == 0 || m.written.Load()-h.reclaimed > h.step) {
 		before := m.written.Load()
