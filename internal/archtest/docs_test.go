@@ -197,7 +197,8 @@ func TestTestsThatPagesNameExist(t *testing.T) {
 }
 
 // guides are the pages of docs/ that describe no component.
-var guides = regexp.MustCompile(`^docs/(README|certificates|home|home-k3s|install|development|systems|housekeeping|conformance)\.`)
+var guides = regexp.MustCompile(`^docs/(README|home|home-k3s|install|development|systems|conformance|` +
+	`certificates|housekeeping|troubleshooting)\.`)
 
 // headings are those of every component page, in this order.
 var headings = []string{"Name", "Description", "Plan", "Applier", "Settings", "Examples", "Limits"}
