@@ -97,14 +97,16 @@ func (u *up) writeKubeconfig() error {
 		return err
 	}
 	file := u.inst.Kubeconfig()
+	if _, err := os.Stat(file); err != nil { // the user has to reach the new file
+		if err := os.Chown(filepath.Dir(file), u.opt.Owner.UID, u.opt.Owner.GID); err != nil {
+			return fmt.Errorf("give the state folder to its user: %w", err)
+		}
+	}
 	if err := kubeconfig.Merge(file, u.inst.KubeContext(), data, u.opt.Owner.UID, u.opt.Owner.GID); err != nil {
 		return err
 	}
 	if u.cfg.Kubeconfig == "" {
 		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(u.cfg.Kubeconfig), 0o755); err != nil {
-		return fmt.Errorf("create the folder of the kubeconfig: %w", err)
 	}
 	return kubeconfig.Merge(u.cfg.Kubeconfig, u.inst.KubeContext(), data, u.opt.Owner.UID, u.opt.Owner.GID)
 }

@@ -14,7 +14,7 @@ import (
 
 // Merge adds the cluster of source, a kubeconfig with one context, to the file. The cluster, its user and its context
 // get the given name, and the context becomes the current one. If the file already has a context of this name, its
-// namespace is kept. A new file and its folder belong to uid and gid.
+// namespace is kept. A new file and new folders belong to uid and gid.
 func Merge(file, name string, source []byte, uid, gid int) error {
 	from, err := clientcmd.Load(source)
 	if err != nil {
@@ -36,14 +36,19 @@ func Merge(file, name string, source []byte, uid, gid int) error {
 	into.AuthInfos[name] = from.AuthInfos[context.AuthInfo]
 	into.Contexts[name] = &api.Context{Cluster: name, AuthInfo: name, Namespace: namespace}
 	into.CurrentContext = name
+	var created []string
+	for path := file; !existed; path = filepath.Dir(path) {
+		created = append(created, path)
+		_, err := os.Stat(filepath.Dir(path))
+		existed = !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path)
+	}
 	if err := write(file, into); err != nil {
 		return err
 	}
-	if existed {
-		return nil
-	}
-	if err := errors.Join(os.Chown(filepath.Dir(file), uid, gid), os.Chown(file, uid, gid)); err != nil {
-		return fmt.Errorf("give the kubeconfig to its user: %w", err)
+	for _, path := range created {
+		if err := os.Chown(path, uid, gid); err != nil {
+			return fmt.Errorf("give the kubeconfig to its user: %w", err)
+		}
 	}
 	return nil
 }
