@@ -15,13 +15,13 @@ import (
 )
 
 // DefaultCertificate is the self-signed one for names without a certificate. It is kept in file, so that an exception
-// in a browser outlives a restart. If the file is missing or damaged, as by a full disk, a new one is made.
-// Without a file, it is not kept.
+// in a browser outlives a restart. If the file is missing, expired, or damaged, as by a full disk, a new one is
+// made. Without a file, it is not kept.
 func DefaultCertificate(file string) (*tls.Certificate, error) {
-	if c, err := tls.LoadX509KeyPair(file, file); err == nil {
+	if c, err := tls.LoadX509KeyPair(file, file); err == nil && time.Now().Before(c.Leaf.NotAfter) {
 		return &c, nil
 	}
-	data, err := selfSigned()
+	data, err := selfSigned(time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("make the default certificate: %w", err)
 	}
@@ -35,7 +35,7 @@ func DefaultCertificate(file string) (*tls.Certificate, error) {
 }
 
 // selfSigned makes a certificate and its key as PEM.
-func selfSigned() ([]byte, error) {
+func selfSigned(now time.Time) ([]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func selfSigned() ([]byte, error) {
 	const name = "minato ingress default certificate"
 	template := &x509.Certificate{
 		SerialNumber: serial, Subject: pkix.Name{CommonName: name}, DNSNames: []string{"ingress.local"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(10, 0, 0), // clocks differ
+		NotBefore: now.Add(-time.Hour), NotAfter: now.AddDate(10, 0, 0), // clocks differ
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		BasicConstraintsValid: true,
 	}
