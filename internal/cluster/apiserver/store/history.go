@@ -68,7 +68,9 @@ func (h *housekeeper) compactByTime(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	h.timeMark = next
+	if h.timeMark = next; next-old > burst {
+		h.forget(ctx, next)
+	}
 	return h.compact(ctx, old)
 }
 
