@@ -82,6 +82,7 @@ func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
+			h.expire(now)
 			h.Trim(now)
 		case <-changed:
 			time.Sleep(batchTime)

@@ -1,0 +1,18 @@
+package watchhistory
+
+import "time"
+
+// maxAge is how long Kubernetes promises that a watch can be resumed: the interval at which the store is compacted.
+const maxAge = 5 * time.Minute
+
+// expire drops the events that are older than maxAge, but for the newest one, by which upstream knows where the history
+// begins. The last events of a burst are few, but they lie all over the heap, and keep many of its pages.
+func (h *History) expire(now time.Time) {
+	h.lock.Lock()
+	defer h.lock.Unlock()
+	start := *h.start
+	for start < *h.end-1 && now.Sub(h.event(start).Elem().FieldByName("RecordTime").Interface().(time.Time)) > maxAge {
+		start++
+	}
+	h.dropBefore(start)
+}
