@@ -167,6 +167,18 @@ func (n *Network) repairRoutes() error {
 	return err
 }
 
+// repairPorts restores the port mappings of a Host node.
+func (n *Network) repairPorts() (err error) {
+	for _, node := range n.nodes {
+		if node.Host {
+			node.mu.Lock()
+			err = node.ports.repair()
+			node.mu.Unlock()
+		}
+	}
+	return err
+}
+
 // repairFilter recreates the host's table when it was deleted: a firewall may delete all tables when it is reloaded,
 // and the host would still forward. It also updates the table when the outsideLinks have changed.
 func (h *host) repairFilter() error {

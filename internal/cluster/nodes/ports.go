@@ -22,8 +22,8 @@ type PortMapping struct {
 	PodPort  uint16
 }
 
-// Each node has a table of its port mappings, and no other record of them. The comment of an element is the name of the
-// pod's link. A Service with the same port wins over a mapping, because its chains come first.
+// Each node has a table of its port mappings, which is their only lasting record. The comment of an element is the name
+// of the pod's link. A Service with the same port wins over a mapping, because its chains come first.
 //
 //	ports: address . protocol . port -> address . port of the pod
 //	own  : address . address           a pod's address twice: the pod connects to itself through a port of the node
@@ -40,6 +40,8 @@ type portMap struct {
 	name  string       // of the tables
 	addrs []netip.Addr // of the node, one per family
 	used  bool         // the tables exist
+	// known holds the elements of each family's table by set, to restore them after a firewall has deleted the table.
+	known [2]map[string][]nfnl.Element
 }
 
 func (m *portMap) table(addr netip.Addr) portTable {
@@ -52,27 +54,68 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 	if len(ports) == 0 && !m.used {
 		return nil
 	}
+	if err := m.repair(); err != nil {
+		return err
+	}
 	b := nfnl.NewBatch()
-	changed := slices.Clone(ports)
+	changed, next := slices.Clone(ports), m.known
 	for i, addr := range m.addrs {
 		t := m.table(addr)
 		t.addRules(b)
-		old, err := t.existing(m.nft)
-		if err != nil {
-			return err
-		}
+		old := m.known[i]
 		changed = append(changed, t.mapped(old, link)...)
 		var to netip.Addr
 		if len(ports) > 0 {
 			to = pod[i].Addr()
 		}
-		t.replace(b, old, link, to, ports)
+		next[i] = t.replace(b, old, link, to, ports)
 	}
 	if err := m.commit(b); err != nil {
 		return fmt.Errorf("map ports: %w", err)
 	}
-	m.used = true
+	m.used, m.known = true, next
 	return m.forgetFlows(changed)
+}
+
+// repair restores lost rules, and the lost mappings of pods that still exist. It keeps mappings that it does not know,
+// because a predecessor may have added them during a replacement. The caller holds the node's mutex.
+func (m *portMap) repair() error {
+	b, next := nfnl.NewBatch(), m.known
+	var restored []PortMapping
+	for i, addr := range m.addrs {
+		t := m.table(addr)
+		have, err := t.existing(m.nft)
+		if err != nil {
+			return err
+		}
+		rules, err := m.nft.Rules(t.Family, t.Name, "")
+		if err != nil {
+			return err
+		}
+		if m.used && len(rules) != t.addRules(nfnl.NewBatch()) {
+			t.addRules(b)
+		}
+		for set, elements := range m.known[i] {
+			for _, e := range elements {
+				if slices.ContainsFunc(have[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
+					continue
+				}
+				if link, err := m.link(e.Comment); err != nil {
+					return err
+				} else if link != nil {
+					b.AddElements(t.Family, t.Name, set, e)
+					have[set] = append(have[set], e)
+					restored = append(restored, t.mapped(map[string][]nfnl.Element{set: {e}}, e.Comment)...)
+				}
+			}
+		}
+		next[i] = have
+	}
+	if err := m.commit(b); err != nil {
+		return fmt.Errorf("restore mapped ports: %w", err)
+	}
+	m.known = next
+	return m.forgetFlows(restored)
 }
 
 // load finds mappings from an earlier run of this program, and removes those whose pods were deleted since.
@@ -97,7 +140,10 @@ func (m *portMap) load() error {
 			}
 		}
 	}
-	return m.commit(b)
+	if err := m.commit(b); err != nil {
+		return err
+	}
+	return m.repair()
 }
 
 // portTable is the table of one family.
@@ -111,7 +157,8 @@ func (t portTable) existing(conn *nfnl.Conn) (map[string][]nfnl.Element, error) 
 	all := make(map[string][]nfnl.Element)
 	for _, set := range []string{portsSet, ownSet} {
 		err := conn.Elements(t.Family, t.Name, set, func() { delete(all, set) }, func(e nfnl.Element) {
-			all[set] = append(all[set], nfnl.Element{Key: slices.Clone(e.Key), Comment: e.Comment})
+			all[set] = append(all[set], nfnl.Element{Key: slices.Clone(e.Key), Data: slices.Clone(e.Data),
+				Comment: e.Comment})
 		})
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return nil, err
@@ -131,9 +178,10 @@ func (t portTable) mapped(old map[string][]nfnl.Element, link string) (all []Por
 }
 
 // replace deletes the old mappings of a link, and those of other links with the same ports and addresses. Then it adds
-// the new mappings.
+// the new mappings. It returns the elements that the table has afterwards.
 func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link string, pod netip.Addr,
-	ports []PortMapping) {
+	ports []PortMapping) map[string][]nfnl.Element {
+	next := map[string][]nfnl.Element{}
 	wanted := map[string][]nfnl.Element{}
 	for _, p := range ports {
 		for _, addr := range t.hostAddrs(p) {
@@ -150,12 +198,16 @@ func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link st
 			taken := slices.ContainsFunc(wanted[set], func(w nfnl.Element) bool { return slices.Equal(w.Key, e.Key) })
 			if e.Comment == link || taken {
 				b.DeleteElements(t.Family, t.Name, set, nfnl.Element{Key: e.Key})
+			} else {
+				next[set] = append(next[set], e)
 			}
 		}
 	}
 	for set, elements := range wanted {
 		b.AddElements(t.Family, t.Name, set, elements...)
+		next[set] = append(next[set], elements...)
 	}
+	return next
 }
 
 // hostAddrs returns the host addresses of a mapping that belong to the table's family.
@@ -186,7 +238,7 @@ func usesLoopback(ports []PortMapping) bool {
 }
 
 // addRules creates the table or replaces its rules. It does not touch the elements.
-func (t portTable) addRules(b *nfnl.Batch) {
+func (t portTable) addRules(b *nfnl.Batch) (count int) {
 	addr, kind := t.node, addrType(t.node)
 	length := uint32(addr.BitLen() / 8)
 	words := int(length / 4)
@@ -219,8 +271,10 @@ func (t portTable) addRules(b *nfnl.Batch) {
 		// A link with route_localnet would also accept packets to loopback addresses (CVE-2020-8558).
 		made.chain("guard", "filter", nfnl.Prerouting, rawPriority, all(within(destination(addr), nfnl.Equal, loopback),
 			throughLink(nfnl.MetaIIFName, nfnl.NotEqual, "lo"), drop()))
+		count++
 	}
 	made.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, rules...)
+	return count + 2 + len(rules)
 }
 
 // forgetFlows deletes the tracked flows of UDP and SCTP to ports whose mapping was added or removed. Otherwise, their

@@ -53,6 +53,26 @@ func setRedirects(ns netns.NS, all []redirect) error {
 	return nil
 }
 
+// hasRedirects reports whether both chains have a rule with the port of each redirect.
+func hasRedirects(conn *nfnl.Conn, all []redirect) (bool, error) {
+	for _, r := range all {
+		for _, chain := range []string{"prerouting", "output"} {
+			rules, err := conn.Rules(nfnl.FamilyOf(r.addr), RedirectTable, chain)
+			if err != nil || !slices.ContainsFunc(rules, r.isTargetOf) {
+				return false, err
+			}
+		}
+	}
+	return true, nil
+}
+
+func (r redirect) isTargetOf(rule nfnl.Rule) bool {
+	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
+		value, _ := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
+		return e.Name == "immediate" && len(value) == 2 && binary.BigEndian.Uint16(value) == r.to
+	})
+}
+
 // addRedirects adds the table. Its chains come before those of the Service layer, because the first chain that
 // translates a connection wins.
 func addRedirects(b *nfnl.Batch, f nfnl.Family, all []redirect) {

@@ -194,6 +194,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var wg sync.WaitGroup
+	wg.Go(func() { socks.Keep(serving) })
 	serve := func(f func() error) {
 		wg.Go(func() {
 			if err := f(); err != nil {
