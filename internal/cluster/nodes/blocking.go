@@ -3,36 +3,118 @@
 package nodes
 
 import (
-	"bytes"
 	"context"
 	"fmt"
+	"math"
+	"net"
+	"net/netip"
 	"slices"
+	"strings"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/nfnl"
 )
 
-// findBlocking names the forward chains of other programs that certainly drop the pods' connections: their policy is
-// drop, and none of their rules may accept such a connection. Only their owner may change them.
-func (w firewall) findBlocking(context.Context) (found []Finding, err error) {
-	for _, b := range w.borders {
-		chains, err := w.dropping(b, nfnl.Forward)
+// crossing is a kind of connection that has to cross the host's firewalls.
+type crossing struct {
+	way     Way
+	problem string // if it cannot
+	first   packet
+}
+
+// crossings returns the connections of a border. Those to the outside are left out while the machine is offline.
+func (h *host) crossings(b border) (all []crossing, err error) {
+	inside, from, api := linkID{podLink(""), math.MaxInt32}, b.PodCIDR, b.HostAddr
+	if b.onHost != nil {
+		from, api = b.onHost.pods, b.onHost.addr
+	} else if link, err := h.link(b.link); link == nil {
+		return nil, err
+	} else {
+		inside, from = idOf(link), b.NodeCIDR
+	}
+	add := func(way Way, problem string, p packet) {
+		if p.protocol == 0 {
+			p.protocol = unix.IPPROTO_TCP
+		}
+		all = append(all, crossing{way, problem, p})
+	}
+	if len(b.hostPorts) > 0 && b.Family == h.borders[0].Family { // the API has only the first family
+		add(PodsToHost, "pods do not reach the API", packet{hook: nfnl.Input, in: inside, src: from, dst: single(api),
+			port: b.hostPorts[0], translated: b.onHost != nil})
+	}
+	if out := h.uplink(b.ipv6()); out != nil {
+		add(PodsToOutside, "pods do not reach the outside", packet{hook: nfnl.Forward, in: inside, out: idOf(out), src: from})
+		if b.lanAccess && b.onHost == nil {
+			add(LANToServices, "other machines do not reach Services",
+				packet{hook: nfnl.Forward, in: idOf(out), out: inside, dst: from})
+		}
+	}
+	if b.onHost == nil {
+		add(HostToNodes, "this machine does not reach the nodes", packet{hook: nfnl.Output, out: inside, dst: from})
+		return all, nil
+	}
+	add(PodsToPods, "pods do not reach each other",
+		packet{hook: nfnl.Forward, in: inside, out: linkID{podLink("other"), inside.index - 1}, src: from, dst: from})
+	for _, dns := range b.onHost.own {
+		add(PodsToDNS, "pods do not reach the cluster's DNS", packet{hook: nfnl.Input, in: inside, src: from,
+			dst: single(dns), protocol: unix.IPPROTO_UDP, translated: true})
+	}
+	lan, err := h.linkWith(api)
+	if lan != nil {
+		add(LANToServices, "other machines do not reach Services",
+			packet{hook: nfnl.Forward, in: idOf(lan), out: inside, dst: from, translated: true})
+	}
+	return all, err
+}
+
+func idOf(l netlink.Link) linkID { return linkID{l.Attrs().Name, l.Attrs().Index} }
+
+// uplink returns the link of the default route, or nil if the machine is offline.
+func (h *host) uplink(ipv6 bool) netlink.Link {
+	far := net.ParseIP("203.0.113.1") // any address behind the default route; nothing is sent
+	if ipv6 {
+		far = net.ParseIP("3fff::1")
+	}
+	routes, err := h.RouteGet(far)
+	if err != nil || len(routes) == 0 {
+		return nil
+	}
+	link, err := h.LinkByIndex(routes[0].LinkIndex)
+	if err != nil {
+		return nil
+	}
+	return link
+}
+
+// linkWith returns the link that has an address, or nil.
+func (h *host) linkWith(addr netip.Addr) (netlink.Link, error) {
+	all, err := list(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlinkFamily(addr.Is6())) })
+	if i := slices.IndexFunc(all, func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) }); i >= 0 {
+		return h.LinkByIndex(all[i].LinkIndex)
+	}
+	return nil, err
+}
+
+// findBlocking names the chains of other programs that certainly drop connections of the cluster. Only their owner may
+// change them.
+func (h *host) findBlocking(context.Context) (found []Finding, err error) {
+	for _, b := range h.borders {
+		crossings, err := h.crossings(b)
+		if err != nil {
+			return nil, err
+		}
+		chains, err := h.foreignChains(b)
 		if err != nil {
 			return nil, err
 		}
 		for _, ch := range chains {
-			rules, err := w.nft.Rules(ch.Family, ch.Table, ch.Name)
+			f, err := h.blocks(b, ch, crossings)
 			if err != nil {
 				return nil, err
 			}
-			if slices.ContainsFunc(rules, b.mayAccept) {
-				continue
-			}
-			f := Finding{Broken: true, Cuts: PodsToOutside | LANToServices, Text: fmt.Sprintf(
-				"the chain %s of the nftables table %s %s drops forwarded packets, so pods do not reach the outside; run: %s",
-				ch.Name, ch.Family, ch.Table, b.notice(nfnl.Table{Family: ch.Family, Name: ch.Table}, ch.Name).Command)}
-			if !slices.Contains(found, f) {
+			if f.Broken && !slices.Contains(found, f) {
 				found = append(found, f)
 			}
 		}
@@ -40,17 +122,24 @@ func (w firewall) findBlocking(context.Context) (found []Finding, err error) {
 	return found, nil
 }
 
-// dropping lists the base chains at a hook whose policy is drop, except those of iptables, which get our rules.
-func (w firewall) dropping(b border, hook nfnl.Hook) (all []nfnl.Chain, err error) {
+// foreignChains lists the base chains of other programs that filter the packets of a border.
+func (h *host) foreignChains(b border) (all []nfnl.Chain, err error) {
 	for _, family := range []nfnl.Family{b.nft(), nfnl.Inet} {
-		chains, err := w.nft.AllChains(family)
+		tables, err := h.nft.Tables(family)
+		if err != nil {
+			return nil, err
+		}
+		tables = slices.DeleteFunc(tables,
+			func(t nfnl.Table) bool { return t.Dormant || strings.HasPrefix(t.Name, "minato") })
+		if len(tables) == 0 {
+			continue
+		}
+		chains, err := h.nft.AllChains(family)
 		if err != nil {
 			return nil, err
 		}
 		for _, ch := range chains {
-			opened := family != nfnl.Inet && ch.Table == filterTable &&
-				slices.Contains([]string{inputChain, forwardChain, outputChain}, ch.Name)
-			if ch.Drops && ch.Hook == hook && !opened {
+			if ch.Type == "filter" && slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == ch.Table }) {
 				all = append(all, ch)
 			}
 		}
@@ -58,35 +147,71 @@ func (w firewall) dropping(b border, hook nfnl.Hook) (all []nfnl.Chain, err erro
 	return all, nil
 }
 
-// mayAccept reports whether a rule may accept a new connection of a pod. In doubt, it may.
-func (b border) mayAccept(r nfnl.Rule) bool {
-	const stateNew = 1 << 3
-	link := b.link
-	if b.onHost != nil {
-		link = podLinkPrefix
-	}
-	value := func(e nfnl.Expr, kind uint16) []byte { v, _ := nfnl.DecodeData(nfnl.Attr(e.Data, kind)); return v }
-	is := func(i int, name string, kind uint16, want uint32) bool {
-		return i < len(r.Exprs) && r.Exprs[i].Name == name && nfnl.U32(nfnl.Attr(r.Exprs[i].Data, kind)) == want
-	}
-	for i, e := range r.Exprs {
-		switch {
-		case is(i, "meta", unix.NFTA_META_KEY, unix.NFT_META_IIFNAME) && is(i+1, "cmp", unix.NFTA_CMP_OP, unix.NFT_CMP_EQ):
-			name := value(r.Exprs[i+1], unix.NFTA_CMP_DATA)
-			if !bytes.HasPrefix(name, []byte(link)) && !bytes.HasPrefix([]byte(link), name) {
-				return false
+// blocks returns one finding about all crossings that a chain drops, or the zero value.
+func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f Finding, err error) {
+	var place string
+	var problems []string
+	for _, c := range crossings {
+		packets := []packet{c.first, c.first.reply()}
+		if c.first.hook == nfnl.Output {
+			packets[1].hook = nfnl.Input
+		}
+		for _, p := range packets {
+			if p.hook != ch.Hook || f.Cuts&c.way != 0 {
+				continue
 			}
-		case is(i, "ct", unix.NFTA_CT_KEY, unix.NFT_CT_STATE) && is(i+2, "cmp", unix.NFTA_CMP_OP, unix.NFT_CMP_NEQ):
-			if mask := value(r.Exprs[i+1], unix.NFTA_BITWISE_MASK); len(mask) == 4 && (mask[0]|mask[3])&stateNew == 0 {
-				return false
+			e := evaluator{packet: p, ip: b.nft(), conn: h.nft, table: nfnl.Table{Family: ch.Family, Name: ch.Table},
+				done: map[string]outcome{}}
+			if at, err := e.drops(ch); err != nil {
+				return Finding{}, err
+			} else if at != "" {
+				place, problems, f.Cuts = at, append(problems, c.problem), f.Cuts|c.way
 			}
-		case e.Name == "immediate":
-			if _, v := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA)); v != nil {
-				return v.Code != nfnl.Drop
-			}
-		case e.Name == "lookup" && nfnl.Attr(e.Data, unix.NFTA_LOOKUP_DREG) != nil, e.Name == "queue":
-			return true
 		}
 	}
-	return false
+	if f.Broken = f.Cuts != 0; f.Broken {
+		f.Text = fmt.Sprintf("%s of the nftables table %s %s drops packets, so %s; change that, or run: %s", place,
+			ch.Family, ch.Table, strings.Join(problems, ", and "), b.cure(ch))
+	}
+	return f, nil
+}
+
+// passagesAt returns all traffic of the cluster at a hook, in few rules, for the user to accept.
+func (b border) passagesAt(hook nfnl.Hook) []passage {
+	switch {
+	case hook == nfnl.Forward:
+		return b.forwarded()
+	case hook == nfnl.Input && b.onHost != nil:
+		return []passage{{src: b.PodCIDR}, {dst: single(b.onHost.addr), translated: true}}
+	case hook == nfnl.Input:
+		return []passage{{in: b.link}}
+	case b.onHost != nil:
+		return []passage{{dst: b.PodCIDR}}
+	}
+	return []passage{{out: b.link}}
+}
+
+// cure returns the commands that let the cluster's traffic pass a base chain.
+func (b border) cure(ch nfnl.Chain) string {
+	if ch.Table == "firewalld" {
+		return b.notice(nfnl.Table{Name: ch.Table}, ch.Name).Command
+	}
+	var all []string
+	for _, p := range b.passagesAt(ch.Hook) {
+		if ch.Family != nfnl.Inet && slices.Contains([]string{inputChain, forwardChain, outputChain}, ch.Name) &&
+			slices.Contains([]string{filterTable, "mangle", "raw", "security"}, ch.Table) {
+			all = append(all, fmt.Sprintf("%s -t %s -I %s %s", b.iptables(), ch.Table, ch.Name, p.iptables()))
+		} else {
+			all = append(all, fmt.Sprintf("nft insert rule %s %s %s %s", ch.Family, ch.Table, ch.Name, p.nft()))
+		}
+	}
+	return strings.Join(all, "; ")
+}
+
+// iptables returns the name of iptables for the border's family.
+func (b border) iptables() string {
+	if b.ipv6() {
+		return "ip6tables"
+	}
+	return "iptables"
 }

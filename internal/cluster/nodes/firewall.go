@@ -4,8 +4,9 @@ package nodes
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -91,6 +92,8 @@ func (w firewall) open() ([]Notice, error) {
 	if err := w.insertRules(); err != nil {
 		return nil, err
 	}
+	// An error does not keep the cluster from starting. Keep tries again, and reports it.
+	_, _ = w.openLegacy(context.Background(), true)
 	return w.notices()
 }
 
@@ -142,7 +145,7 @@ func (w firewall) restore() error {
 	if err := w.deleteRules(b); err != nil {
 		return err
 	}
-	return w.nft.Commit(b)
+	return errors.Join(w.nft.Commit(b), w.restoreLegacy(context.Background()))
 }
 
 func (w firewall) deleteRules(b *nfnl.Batch) error {
@@ -236,19 +239,4 @@ func (b border) commands(begin string, end func(passage) string) string {
 		all = append(all, begin+end(p))
 	}
 	return strings.Join(all, "; ")
-}
-
-// legacyNotices returns a notice if the host uses iptables-legacy, whose rules netlink neither shows nor changes.
-func (w firewall) legacyNotices() []Notice {
-	var tables []byte
-	err := w.ns.Do(func() (err error) {
-		tables, err = os.ReadFile("/proc/thread-self/net/ip_tables_names")
-		return err
-	})
-	// The file exists only if the kernel has the interface of iptables-legacy.
-	if err != nil || !slices.Contains(strings.Fields(string(tables)), filterTable) {
-		return nil
-	}
-	return []Notice{{"If the FORWARD chain of iptables-legacy drops, the nodes do not reach the outside.",
-		w.borders[0].commands("iptables-legacy -I FORWARD ", passage.iptables)}}
 }

@@ -35,7 +35,9 @@ func (n *Network) steps() []step {
 		{"the policy rules of the host", policyChanged, repairs(n.host.repairPolicy)},
 		{"the ranges of the cluster", routing | policyChanged, n.Overlaps},
 		{"forwarding", ticked | linksChanged, n.host.repairForwarding},
-		{"the firewall", rulesetChanged, n.host.firewall().findBlocking},
+		{"the rules in iptables-legacy", ticked, n.repairLegacy},
+		{"the firewall", rulesetChanged | routing | policyChanged, n.host.findBlocking},
+		{"the link to the LAN", linksChanged | addressesChanged, n.host.findDeadLinks},
 		{"the ways to the nodes", ticked, n.probe},
 	}
 }
@@ -50,6 +52,7 @@ type Finding struct {
 	Text   string // the cause, and then the cure
 	Broken bool   // false for a warning
 	Cuts   Way    // the ways that do not work because of it, as far as they are known
+	guess  bool   // the cause is unknown, so any other finding about the way replaces this one
 }
 
 // Way is a set of the ways that packets take through the host.
@@ -61,6 +64,8 @@ const (
 	PodsToHost                    // from pods and nodes to the API
 	PodsToOutside                 // from pods and nodes to other machines
 	LANToServices                 // from other machines to exposed Services
+	PodsToPods                    // between the pods of a Host node
+	PodsToDNS                     // from the pods of a Host node to the cluster's DNS
 )
 
 const (
@@ -78,6 +83,7 @@ type keeper struct {
 	results    []stepResult
 	generation uint32 // of the host's ruleset before the last pass
 	prober     prober
+	legacy     legacyResult
 
 	findingsMu sync.Mutex
 	findings   []Finding
@@ -154,7 +160,11 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 		if r := &k.results[i]; changed&s.after != 0 || r.failures > 0 && changed&ticked != 0 {
 			r.update(ctx, s)
 		}
-		all = append(all, k.results[i].findings...)
+		for _, f := range k.results[i].findings {
+			if !f.guess || !slices.ContainsFunc(all, func(other Finding) bool { return other.Cuts&f.Cuts != 0 }) {
+				all = append(all, f)
+			}
+		}
 	}
 	for _, f := range all {
 		if !slices.Contains(k.findings, f) {

@@ -20,7 +20,9 @@ import (
 
 const (
 	probeInterval = 2 * time.Second
-	probeTimeout  = time.Second
+	// podInterval is the interval for the pods of a Host node while the way works. The user can see these connections.
+	podInterval  = 6 * time.Second
+	probeTimeout = time.Second
 	// probeFailures is how often in a row a way has to fail. One failure may come from load, or be under repair.
 	probeFailures = 3
 )
@@ -31,44 +33,65 @@ type prober struct {
 	last     time.Time
 	found    []Finding
 	failures map[Way]int
-	next     int  // counts the rounds, so that the nodes take turns
-	served   bool // the API has answered; until then, a refusal only means that it does not listen yet
+	next     int      // counts the rounds, so that the nodes take turns
+	served   bool     // the API has answered; until then, a refusal only means that it does not listen yet
+	pod      netns.NS // of a Host node: the pod that has last reached the API
 }
 
 // probe tries each way, and returns findings about those that keep failing.
 func (n *Network) probe(ctx context.Context) ([]Finding, error) {
 	p := &n.keeper.prober
-	if n.lan == nil || time.Since(p.last) < probeInterval*3/4 {
+	interval := probeInterval
+	if n.lan == nil && p.failures[PodsToHost] == 0 {
+		interval = podInterval
+	}
+	if time.Since(p.last) < interval-keepInterval/2 {
 		return p.found, nil
 	}
 	if p.failures == nil {
 		p.failures = map[Way]int{}
 	}
 	p.last, p.found = time.Now(), nil
+	p.next++
+	if n.lan == nil {
+		p.judge(PodsToHost, n.probeFromPod(ctx), "pods do not reach the API", n.host.suspects)
+		return p.found, nil
+	}
 	linked := n.linkedNodes()
 	if len(linked) == 0 {
 		clear(p.failures)
 		return nil, nil
 	}
-	p.next++
 	node, b := linked[p.next%len(linked)], n.host.borders[0]
 	p.judge(HostToNodes, n.reachNode(ctx, node), "this machine does not reach the nodes", n.host.suspects)
 	if len(b.hostPorts) > 0 {
-		api := netip.AddrPortFrom(b.HostAddr, b.hostPorts[0])
-		err := tryTCP(ctx, node.ns, api.String())
-		if p.served = p.served || err == nil; !p.served && errors.Is(err, syscall.ECONNREFUSED) {
-			err = nil
-		}
-		p.judge(PodsToHost, err, "pods and nodes do not reach the API at "+api.String(), n.host.suspects)
+		p.judge(PodsToHost, p.tryAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.api().String(),
+			n.host.suspects)
 	}
 	return p.found, nil
+}
+
+// api returns where pods and nodes reach the API. The border must have hostPorts.
+func (b border) api() netip.AddrPort {
+	if b.onHost != nil {
+		return netip.AddrPortFrom(b.onHost.addr, b.hostPorts[0])
+	}
+	return netip.AddrPortFrom(b.HostAddr, b.hostPorts[0])
+}
+
+func (p *prober) tryAPI(ctx context.Context, from netns.NS, b border) error {
+	err := tryTCP(ctx, from, b.api().String())
+	if p.served = p.served || err == nil; !p.served && errors.Is(err, syscall.ECONNREFUSED) {
+		return nil
+	}
+	return err
 }
 
 func (p *prober) judge(way Way, err error, problem string, cause func() string) {
 	if err == nil {
 		p.failures[way] = 0
 	} else if p.failures[way]++; p.failures[way] >= probeFailures {
-		p.found = append(p.found, Finding{Broken: true, Cuts: way, Text: problem + "; " + cause()})
+		p.found = append(p.found, Finding{Broken: true, Cuts: way, guess: true, Text: problem + "; " + cause()})
 	}
 }
 
@@ -108,27 +131,25 @@ func tryTCP(ctx context.Context, from netns.NS, to string) error {
 	return c.Close()
 }
 
-// suspects names the chains that may drop packets between the host and the nodes, with the commands that open them.
+// suspects names the chains that may drop packets between the host and the cluster, with the commands that open them.
 func (h *host) suspects() string {
 	var named []string
-	for _, b := range h.borders {
-		for _, at := range []struct {
-			hook nfnl.Hook
-			p    passage
-		}{{nfnl.Input, passage{in: b.link}}, {nfnl.Output, passage{out: b.link}}} {
-			chains, _ := h.firewall().dropping(b, at.hook) // after an error, the general advice is left
-			for _, ch := range chains {
-				text := fmt.Sprintf("the chain %[3]s of the nftables table %[1]s %[2]s has the policy drop; "+
-					"run: nft insert rule %[1]s %[2]s %[3]s %[4]s", ch.Family, ch.Table, ch.Name, at.p.nft())
-				if !slices.Contains(named, text) {
-					named = append(named, text)
-				}
-			}
+	b := h.borders[0]
+	chains, _ := h.foreignChains(b) // after an error, the general advice is left
+	for _, ch := range chains {
+		opened := ch.Family != nfnl.Inet && ch.Table == filterTable && (ch.Name == inputChain || ch.Name == outputChain)
+		if ch.Drops && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {
+			named = append(named, fmt.Sprintf("the chain %s of the nftables table %s %s has the policy drop; run: %s",
+				ch.Name, ch.Family, ch.Table, b.cure(ch)))
 		}
 	}
 	if len(named) > 0 {
 		return strings.Join(named, "; ")
 	}
-	return fmt.Sprintf("a firewall rule or a route of this machine may be in the way: accept the packets of link %s, "+
-		"and see `nft list ruleset`, `iptables-legacy -S` and `ip rule`", h.borders[0].link)
+	from := "link " + b.link
+	if b.onHost != nil {
+		from = b.PodCIDR.String()
+	}
+	return fmt.Sprintf("a firewall rule or a route of this machine may be in the way: accept the packets of %s, "+
+		"and see `nft list ruleset`, `iptables-legacy -S` and `ip rule`", from)
 }

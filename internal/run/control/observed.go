@@ -27,9 +27,9 @@ func (c control) applyFindings(r *explain.Result) {
 
 // wayOf returns the way through the host that a connection takes, or 0 if it stays among the nodes.
 func (c control) wayOf(r *explain.Result) nodes.Way {
-	s, to := c.Settings, r.Addr.Addr()
+	s, to, port := c.Settings, r.Addr.Addr(), r.Addr.Port()
 	if len(r.Backends) > 0 {
-		to = r.Backends[0].Addr.Addr()
+		to, port = r.Backends[0].Addr.Addr(), r.Backends[0].Addr.Port()
 	}
 	switch {
 	case r.From.Kind == "lan" && s.Host:
@@ -39,6 +39,12 @@ func (c control) wayOf(r *explain.Result) nodes.Way {
 	case r.From.Kind == "lan":
 		return nodes.HostToNodes
 	case s.Host && r.From.Kind == "node", !to.IsValid():
+	case s.Host && model.Within(s.PodCIDRs(), to):
+		return nodes.PodsToPods
+	case s.Host && slices.Contains(s.DNSAddrs(), r.Addr.Addr()) && r.Addr.Port() == 53:
+		return nodes.PodsToDNS
+	case s.Host && slices.Contains(s.Nodes[0].Addrs, to) && port == s.APIPort:
+		return nodes.PodsToHost
 	case !s.Host && slices.Contains(s.HostAddrs(), to):
 		return nodes.PodsToHost
 	case !model.Within(slices.Concat(s.PodCIDRs(), s.NodeCIDRs(), s.ServiceCIDRs()), to):

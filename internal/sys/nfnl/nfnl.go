@@ -71,6 +71,7 @@ type Table struct {
 	Family  Family
 	Name    string
 	Comment string
+	Dormant bool // its chains see no packets; only when read from the kernel
 }
 
 // Hook is a point in the packet path where a base chain can be attached.

@@ -1,0 +1,289 @@
+//go:build linux
+
+package nodes
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/nfnl"
+)
+
+// A packet that tried the forward path would leave the machine. So the rules of other programs are evaluated instead,
+// as the kernel would for such a packet. A rule may depend on something unknown, such as a mark or a rate. Then both
+// outcomes are followed, and the packet counts as dropped only if no outcome accepts it.
+
+// packet stands for all packets of one kind. Zero fields are unknown, but for a link, which is then absent.
+type packet struct {
+	hook       nfnl.Hook
+	in, out    linkID
+	src, dst   netip.Prefix
+	protocol   byte
+	port       uint16 // of the destination
+	answer     bool   // it belongs to a connection that exists
+	translated bool   // its connection's destination was translated
+}
+
+type linkID struct {
+	name  string
+	index int
+}
+
+// reply returns the packets that answer p.
+func (p packet) reply() packet {
+	r := packet{hook: p.hook, in: p.out, out: p.in, src: p.dst, dst: p.src, protocol: p.protocol, answer: true,
+		translated: p.translated}
+	if p.hook == nfnl.Input {
+		r.hook = nfnl.Output
+	}
+	return r
+}
+
+// Bits of `ct state`, which iptables' --ctstate shares.
+const (
+	stateEstablished = 1 << 1
+	stateNew         = 1 << 3
+)
+
+func (p packet) state() uint32 {
+	if p.answer {
+		return stateEstablished
+	}
+	return stateNew
+}
+
+// outcome is what may happen to a packet in a chain. If neither accepts nor returns is set, the packet is dropped.
+type outcome struct {
+	accepts, returns bool
+	dropper          string // the last place that may drop it
+}
+
+// evaluator follows one packet through one table.
+type evaluator struct {
+	packet
+	ip    nfnl.Family // of the packet
+	conn  *nfnl.Conn
+	table nfnl.Table
+	done  map[string]outcome // by chain; the kernel refuses loops
+	sets  []nfnl.Set
+	err   error // the first one
+}
+
+// drops returns where a base chain certainly drops the packet, or "".
+func (e *evaluator) drops(ch nfnl.Chain) (string, error) {
+	o := e.chain(ch.Name)
+	switch {
+	case e.err != nil, o.accepts, o.returns && !ch.Drops:
+		return "", e.err
+	case o.returns:
+		return "the policy of the chain " + ch.Name, nil
+	}
+	return o.dropper, nil
+}
+
+func (e *evaluator) chain(name string) (o outcome) {
+	if known, ok := e.done[name]; ok {
+		return known
+	}
+	e.done[name] = outcome{accepts: true} // rules that change while they are read can form a loop
+	defer func() { e.done[name] = o }()
+	rules, err := e.conn.Rules(e.table.Family, e.table.Name, name)
+	e.fail(err)
+	for i, r := range rules {
+		v, certain := e.rule(r)
+		if v == nil {
+			continue
+		}
+		ends := true
+		switch v.Code {
+		case nfnl.Drop:
+			o.dropper = fmt.Sprintf("rule %d of the chain %s", i+1, name)
+		case nfnl.Return:
+			o.returns = true
+		case unix.NFT_CONTINUE:
+			ends = false
+		case nfnl.Jump, nfnl.Goto:
+			inner := e.chain(v.Chain)
+			if inner.dropper != "" {
+				o.dropper = inner.dropper
+			}
+			o.accepts = o.accepts || inner.accepts
+			o.returns = o.returns || v.Code == nfnl.Goto && inner.returns
+			ends = v.Code == nfnl.Goto || !inner.returns
+		default:
+			o.accepts = true
+		}
+		if o.accepts || ends && certain {
+			return o
+		}
+	}
+	o.returns = true
+	return o
+}
+
+func (e *evaluator) fail(err error) {
+	if e.err == nil {
+		e.err = err
+	}
+}
+
+// rule returns the verdict of a rule, or nil if it has none or does not match.
+func (e *evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
+	var regs registers
+	mayAccept := &nfnl.Verdict{Code: nfnl.Accept}
+	certain = true
+	for _, x := range r.Exprs {
+		number := func(kind uint16) uint32 { return nfnl.U32(nfnl.Attr(x.Data, kind)) }
+		data := func(kind uint16) []byte { b, _ := nfnl.DecodeData(nfnl.Attr(x.Data, kind)); return b }
+		matches, known := true, true
+		switch x.Name {
+		case "counter", "log":
+		case "meta":
+			regs.store(number(unix.NFTA_META_DREG), e.meta(number(unix.NFTA_META_KEY)))
+		case "ct":
+			regs.store(number(unix.NFTA_CT_DREG), e.conntrack(number(unix.NFTA_CT_KEY)))
+		case "payload":
+			regs.store(number(unix.NFTA_PAYLOAD_DREG), e.header(number(unix.NFTA_PAYLOAD_BASE)).
+				cut(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN)))
+		case "bitwise":
+			regs.store(number(unix.NFTA_BITWISE_DREG), regs.load(number(unix.NFTA_BITWISE_SREG),
+				number(unix.NFTA_BITWISE_LEN)).bitwise(data(unix.NFTA_BITWISE_MASK), data(unix.NFTA_BITWISE_XOR)))
+		case "cmp":
+			with := data(unix.NFTA_CMP_DATA)
+			matches, known = regs.load(number(unix.NFTA_CMP_SREG), uint32(len(with))).compare(number(unix.NFTA_CMP_OP), with)
+		case "lookup":
+			var element nfnl.Element
+			element, matches, known = e.lookup(text(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
+				number(unix.NFTA_LOOKUP_SREG))
+			if nfnl.Attr(x.Data, unix.NFTA_LOOKUP_DREG) == nil {
+				matches = matches != (number(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0)
+			} else if element.Verdict != nil {
+				return element.Verdict, certain
+			} else if matches || !known {
+				return mayAccept, false
+			}
+		case "immediate":
+			if _, v := nfnl.DecodeData(nfnl.Attr(x.Data, unix.NFTA_IMMEDIATE_DATA)); v != nil {
+				return v, certain
+			}
+			regs.store(number(unix.NFTA_IMMEDIATE_DREG), exactly(data(unix.NFTA_IMMEDIATE_DATA)))
+		case "match":
+			matches, known = e.match(x)
+		case "reject":
+			return &nfnl.Verdict{Code: nfnl.Drop}, certain
+		case "queue", "synproxy":
+			return mayAccept, false
+		case "target":
+			switch text(nfnl.Attr(x.Data, unix.NFTA_TARGET_NAME)) {
+			case "REJECT":
+				return &nfnl.Verdict{Code: nfnl.Drop}, certain
+			case "NFQUEUE", "SYNPROXY":
+				return mayAccept, false
+			}
+		default: // it may write any register, and may end the rule
+			regs, known = registers{}, false
+		}
+		if known && !matches {
+			return nil, true
+		}
+		certain = certain && known
+	}
+	return nil, true
+}
+
+func (e *evaluator) meta(key uint32) bits {
+	switch key {
+	case unix.NFT_META_IIFNAME:
+		return exactly(nfnl.InterfaceName(e.in.name))
+	case unix.NFT_META_OIFNAME:
+		return exactly(nfnl.InterfaceName(e.out.name))
+	case unix.NFT_META_IIF:
+		return exactly(nfnl.Number(uint32(e.in.index)))
+	case unix.NFT_META_OIF:
+		return exactly(nfnl.Number(uint32(e.out.index)))
+	case unix.NFT_META_NFPROTO:
+		return exactly([]byte{byte(e.ip)})
+	case unix.NFT_META_L4PROTO:
+		return exactly([]byte{e.protocol})
+	}
+	return unknown(registerSize)
+}
+
+func (e *evaluator) conntrack(key uint32) bits {
+	switch key {
+	case unix.NFT_CT_STATE:
+		return exactly(nfnl.Number(e.state()))
+	case unix.NFT_CT_STATUS:
+		status := bits{make([]byte, 4), nfnl.Number(nfnl.CtStatusDNAT)}
+		if e.translated {
+			status.value = status.known
+		}
+		return status
+	}
+	return unknown(registerSize)
+}
+
+// header returns the beginning of a header of the packet.
+func (e *evaluator) header(base uint32) bits {
+	h := unknown(40)
+	switch {
+	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && e.port != 0:
+		h.put(2, exactly(binary.BigEndian.AppendUint16(nil, e.port)))
+	case base == unix.NFT_PAYLOAD_NETWORK_HEADER:
+		protocolAt, addr := uint32(9), netip.IPv4Unspecified()
+		if e.ip == nfnl.IPv6 {
+			protocolAt, addr = 6, netip.IPv6Unspecified()
+		}
+		h.put(protocolAt, exactly([]byte{e.protocol}))
+		for at, p := range map[uint32]netip.Prefix{source(addr): e.src, destination(addr): e.dst} {
+			if p.IsValid() {
+				h.put(at, bits{p.Masked().Addr().AsSlice(), ipNet(p).Mask})
+			}
+		}
+	}
+	return h
+}
+
+// lookup asks the kernel for the element of a set, so that a long list of blocked addresses costs nothing.
+func (e *evaluator) lookup(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
+	var err error
+	if e.sets == nil {
+		e.sets, err = e.conn.Sets(e.table.Family, e.table.Name)
+		e.fail(err)
+	}
+	i := slices.IndexFunc(e.sets, func(s nfnl.Set) bool { return s.Name == name })
+	if i < 0 {
+		return element, false, false
+	}
+	key := regs.load(from, e.sets[i].KeyLen)
+	if !key.complete() {
+		return element, false, false
+	}
+	element, found, err = e.conn.Element(e.table.Family, e.table.Name, name, key.value)
+	return element, found && !element.End, err == nil
+}
+
+// match evaluates a match of iptables.
+func (e *evaluator) match(x nfnl.Expr) (matches, known bool) {
+	switch text(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) {
+	case "comment":
+		return true, true
+	case "conntrack": // see inState
+		const matchFlags, stateMask, stateSNAT = 146, 150, 1 << 6
+		info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
+		onlyState := append(binary.NativeEndian.AppendUint16(nil, 1), 0, 0) // and nothing is inverted
+		if nfnl.U32(nfnl.Attr(x.Data, unix.NFTA_MATCH_REV)) < 2 || len(info) < stateMask+2 ||
+			!bytes.Equal(info[matchFlags:stateMask], onlyState) {
+			break
+		}
+		wanted := uint32(binary.NativeEndian.Uint16(info[stateMask:]))
+		matches = wanted&e.state() != 0 || e.translated && wanted&stateTranslated != 0
+		return matches, matches || wanted&stateSNAT == 0
+	}
+	return false, false
+}

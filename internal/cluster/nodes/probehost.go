@@ -1,0 +1,117 @@
+//go:build linux
+
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
+)
+
+// findDeadLinks reports the links of a Host node's addresses that are down or have no carrier. They announce the
+// addresses of load balancers. A missing address is not reported here, but where the node waits for it.
+func (h *host) findDeadLinks(context.Context) (found []Finding, err error) {
+	for _, b := range h.borders {
+		if b.onHost == nil {
+			continue
+		}
+		link, err := h.linkWith(b.onHost.addr)
+		if err != nil {
+			return nil, err
+		}
+		if link == nil || link.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 {
+			continue
+		}
+		state, cure := "has no carrier", "check its cable or wireless connection"
+		if link.Attrs().Flags&net.FlagUp == 0 {
+			state, cure = "is down", "run: ip link set "+link.Attrs().Name+" up"
+		}
+		f := Finding{Broken: true, Cuts: LANToServices, Text: fmt.Sprintf(
+			"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, cure)}
+		if !slices.Contains(found, f) {
+			found = append(found, f)
+		}
+	}
+	return found, nil
+}
+
+// podNamespaces returns the namespaces of a Host node's pods. They are among the mounted ones, also after a restart.
+func (h *host) podNamespaces() (all []netns.NS, err error) {
+	links, err := h.links()
+	if err != nil {
+		return nil, err
+	}
+	mounts, err := os.ReadFile("/proc/self/mounts")
+	for line := range strings.Lines(string(mounts)) { // device mountpoint type
+		fields := strings.Fields(line)
+		if len(fields) < 3 || fields[2] != "nsfs" {
+			continue
+		}
+		file, err := os.Open(fields[1])
+		if err != nil {
+			continue // the pod has ended
+		}
+		id, err := h.GetNetNsIdByFd(int(file.Fd()))
+		file.Close()
+		if err == nil && id >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool {
+			return l.Attrs().NetNsID == id && l.Attrs().Alias == owner(h.instance)
+		}) {
+			all = append(all, netns.At(fields[1]))
+		}
+	}
+	return all, err
+}
+
+// isPlainPod reports whether a pod's network is as Attach has made it. A pod with a firewall or a VPN of its own, or
+// one that is starting or ending, says nothing about the host.
+func isPlainPod(ns netns.NS, b border) bool {
+	pod, err := openWithTables(ns)
+	if err != nil {
+		return false
+	}
+	defer pod.Close()
+	for _, family := range []nfnl.Family{b.nft(), nfnl.Inet} {
+		if tables, err := pod.nft.Tables(family); err != nil || len(tables) > 0 {
+			return false
+		}
+	}
+	routes, err := pod.RouteGet(b.onHost.addr.AsSlice())
+	return err == nil && len(routes) > 0 && routes[0].Gw.Equal(b.gateway().AsSlice()) &&
+		!legacy{space: pod, ipv6: b.ipv6()}.inUse()
+}
+
+// probeFromPod tries the way from a pod of a Host node to the API. It keeps to one pod while that works, so that the
+// cost does not grow with the pods.
+func (n *Network) probeFromPod(ctx context.Context) error {
+	p, b := &n.keeper.prober, n.host.borders[0]
+	if len(b.hostPorts) == 0 {
+		return nil
+	}
+	if !p.pod.IsHost() && p.tryAPI(ctx, p.pod, b) == nil {
+		return nil
+	}
+	p.pod = netns.NS{}
+	if link, err := n.host.linkWith(b.onHost.addr); err != nil || link == nil {
+		return nil // the node waits for its address, and says so
+	}
+	pods, _ := n.host.podNamespaces() // without a pod, there is no way to try
+	for i := range pods {
+		if pod := pods[(p.next+i)%len(pods)]; isPlainPod(pod, b) {
+			err := p.tryAPI(ctx, pod, b)
+			if err == nil {
+				p.pod = pod
+			}
+			return err
+		}
+	}
+	return nil
+}
