@@ -29,6 +29,7 @@ func wall(rules string) string {
 // The kernel is the judge: there is a finding exactly if a pod does not get out.
 func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 	const answers = "policy drop; ct state established accept; "
+	trusted := strings.Replace(zones, "10.9.0.0/16", "10.244.0.0/16 goto trusted; ip saddr 172.30.0.0/24", 1)
 	for what, tt := range map[string]struct{ change, named string }{
 		"a first rule": {"iptables -I FORWARD -j DROP", "rule 1 of the chain FORWARD of the nftables table ip filter"},
 		"a rule for the link": {"iptables -I FORWARD -o wan0 -m conntrack --ctstate NEW -j REJECT",
@@ -38,7 +39,7 @@ func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 		"a rule for others":   {"iptables -I FORWARD -s 192.168.0.0/16 -j DROP", ""},
 		"mangle":              {"iptables -t mangle -P FORWARD DROP", "the policy of the chain FORWARD"},
 		"firewalld":           {zones, "firewall-cmd --zone=trusted"},
-		"firewalld, trusted":  {strings.Replace(zones, "10.9.0.0/16", "10.244.0.0/16 goto trusted; ip saddr 172.30.0.0/24", 1), ""},
+		"firewalld, trusted":  {trusted, ""},
 		"no answers":          {wall("policy drop; oifname wan0 accept"), "chain wall"},
 		"a set of links":      {wall(answers + `oifname { wan0, eth7 } accept; oifname "pod*" accept`), ""},
 		"a set of others":     {wall(answers + "oifname { eth6, eth7 } accept"), "chain wall"},

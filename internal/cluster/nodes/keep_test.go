@@ -41,13 +41,14 @@ func await(t *testing.T, what string, done func() bool) {
 
 func TestKeepRepairsTheWayOut(t *testing.T) {
 	for what, change := range map[string]string{
-		"policy":        "iptables -P FORWARD DROP; iptables -P INPUT DROP; iptables -P OUTPUT DROP",
-		"restore":       `printf '*filter\n:FORWARD DROP [0:0]\nCOMMIT\n' | iptables-restore`,
-		"Docker, flush": "iptables -N DOCKER-USER; iptables -P FORWARD DROP; iptables -F",
-		"own table":     "nft flush table ip TABLE",
-		"ip_forward":    "sysctl net.ipv4.ip_forward=0",
-		"uplink":        "sysctl net.ipv4.conf.wan0.forwarding=0",
-		"link":          "ip link delete LINK",
+		"policy":                   "iptables -P FORWARD DROP; iptables -P INPUT DROP; iptables -P OUTPUT DROP",
+		"restore":                  `printf '*filter\n:FORWARD DROP [0:0]\nCOMMIT\n' | iptables-restore`,
+		"Docker, flush":            "iptables -N DOCKER-USER; iptables -P FORWARD DROP; iptables -F",
+		"own table":                "nft flush table ip TABLE",
+		"ip_forward":               "sysctl net.ipv4.ip_forward=0",
+		"uplink":                   "sysctl net.ipv4.conf.wan0.forwarding=0",
+		"uplink, beside 192.0.2.1": "ip address add 192.0.2.1/32 dev lo; sysctl net.ipv4.conf.wan0.forwarding=0",
+		"link":                     "ip link delete LINK",
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()

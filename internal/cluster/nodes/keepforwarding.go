@@ -5,9 +5,10 @@ package nodes
 import (
 	"context"
 	"fmt"
-	"net"
 	"path"
 	"slices"
+
+	"github.com/vishvananda/netlink"
 )
 
 // repairForwarding turns forwarding on again after another program has turned it off, as `sysctl --system` may.
@@ -55,27 +56,41 @@ func (h *host) forwardAgain(now []sysctlChange) error {
 // repairLinkForwarding turns on the IPv4 forwarding of the instance's link. It does so for the uplink only if the
 // instance has turned on forwarding; otherwise that parameter is the user's.
 func (h *host) repairLinkForwarding(b border) ([]Finding, error) {
-	parameter := func(link string) sysctl { return sysctl{"net/ipv4/conf/" + link + "/forwarding", "1", true} }
 	if b.onHost == nil {
-		if err := h.set(h.ns, []sysctl{parameter(b.link)}); err != nil {
+		if err := h.set(h.ns, []sysctl{linkForwarding(b.link)}); err != nil {
 			return nil, err
 		}
 	}
-	routes, err := h.RouteGet(net.IPv4(192, 0, 2, 1)) // any address behind the default route; nothing is sent
-	if err != nil || len(routes) == 0 {
-		return nil, nil // the machine is offline
+	links := []netlink.Link{h.uplink(false)}
+	if b.onHost != nil { // with a VPN, the LAN is at another link than the default route
+		lan, err := h.linkWith(b.onHost.addr)
+		if err != nil {
+			return nil, err
+		}
+		links = append(links, lan)
 	}
-	link, err := h.LinkByIndex(routes[0].LinkIndex)
-	if err != nil {
-		return nil, fmt.Errorf("find the uplink: %w", err)
+	for _, link := range links {
+		if link == nil { // the machine is offline
+			continue
+		}
+		if found, err := h.repairUplinkForwarding(link.Attrs().Name); err != nil || found != nil {
+			return found, err
+		}
 	}
-	name := link.Attrs().Name
+	return nil, nil
+}
+
+func linkForwarding(link string) sysctl {
+	return sysctl{"net/ipv4/conf/" + link + "/forwarding", "1", true}
+}
+
+func (h *host) repairUplinkForwarding(name string) (found []Finding, err error) {
 	if slices.ContainsFunc(h.before, func(s sysctlChange) bool { return s.Name == forwarding4 }) {
-		return nil, h.set(h.ns, []sysctl{parameter(name)})
+		return nil, h.set(h.ns, []sysctl{linkForwarding(name)})
 	}
 	var value string
 	err = h.ns.Do(func() (err error) {
-		value, err = readSysctl(parameter(name).name)
+		value, err = readSysctl(linkForwarding(name).name)
 		return err
 	})
 	if err != nil || value != "0" {
@@ -83,5 +98,5 @@ func (h *host) repairLinkForwarding(b border) ([]Finding, error) {
 	}
 	return []Finding{{Broken: true, Cuts: PodsToOutside | LANToServices, Text: fmt.Sprintf(
 		"forwarding is off for link %s, so pods get no answers from the outside; run: sysctl %s=1", name,
-		parameter(name).name)}}, nil
+		linkForwarding(name).name)}}, nil
 }

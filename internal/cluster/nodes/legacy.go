@@ -106,8 +106,8 @@ func (l legacy) open(ctx context.Context, b border, anew bool) (found []Finding,
 		return nil, err
 	}
 	var lines []string
-	for _, o := range []opening{{chain: forwardChain, passages: b.forwarded()}, {chain: inputChain, passages: b.received()},
-		{chain: outputChain, passages: b.passagesAt(nfnl.Output)}} {
+	for _, o := range []opening{{chain: forwardChain, passages: b.forwarded()},
+		{chain: inputChain, passages: b.received()}, {chain: outputChain, passages: b.passagesAt(nfnl.Output)}} {
 		ours := l.deletions(rules, o.chain+" ")
 		if o.chain == outputChain && !slices.Contains(rules, "-P OUTPUT DROP") {
 			continue
