@@ -26,10 +26,12 @@ func TestANodeStaysReadyWhenTheClockIsSetBack(t *testing.T) {
 	}
 	silence := apiservertest.Node(t, s, "silent")
 	apiservertest.Node(t, s, "early")()
-	// The silent Node has the last heartbeat by the old clock, so its end shows that the grace period is over.
+	// The silent Node's heartbeats go on for a while, so its end shows that the other's grace period is over too.
 	time.AfterFunc(2*time.Second, silence)
+	clock := time.Now()
 	apiservertest.Eventually(t, func(ctx context.Context) string {
-		patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, time.Now().Add(-time.Hour).Format(metav1.RFC3339Micro))
+		clock = clock.Add(-time.Hour) // each time, because the controller may not have seen the last renewal
+		patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, clock.Format(metav1.RFC3339Micro))
 		_, err := client.CoordinationV1().Leases(corev1.NamespaceNodeLease).Patch(ctx, "early", types.MergePatchType,
 			patch, metav1.PatchOptions{})
 		if err != nil {
