@@ -7,12 +7,14 @@ import (
 	"context"
 	"encoding/json"
 	"net/url"
+	"slices"
 	"time"
 
 	"minato/internal/sys/controlsocket"
 )
 
-// Observed returns what the instance behind a control socket has observed on the host and cannot repair.
+// Observed returns what the instance behind a control socket has observed and cannot repair, for the parts that
+// depend on the machine.
 func Observed(ctx context.Context, socket string) (all []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -28,11 +30,11 @@ func Observed(ctx context.Context, socket string) (all []Finding) {
 		return []Finding{{Check: "host", Level: Warn, Found: "cannot be checked: " + err.Error(), Do: "see minato status"}}
 	}
 	for i, p := range append(status.Problems, status.Warnings...) {
-		f := Finding{Check: "host", Level: Warn, Found: p.Error, Do: "change that, and see minato status"}
+		f := Finding{Check: p.Part, Level: Warn, Found: p.Error, Do: "change that, and see minato status"}
 		if i < len(status.Problems) {
 			f.Level = Fail
 		}
-		if p.Part == "host" {
+		if slices.Contains([]string{"host", "network", "certificates", "store", "registries"}, p.Part) {
 			all = append(all, f)
 		}
 	}
