@@ -17,10 +17,11 @@ func TestATokenInASecretWorksUntilItsAccountIsDeleted(t *testing.T) {
 	_, client := start(t)
 	accounts, secrets := client.CoreV1().ServiceAccounts("default"), client.CoreV1().Secrets("default")
 	meta := metav1.ObjectMeta{Name: "robot", Annotations: map[string]string{corev1.ServiceAccountNameKey: "robot"}}
-	if _, err := accounts.Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{}); err != nil {
+	_, err := accounts.Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{})
+	if err != nil {
 		t.Fatal(err)
 	}
-	_, err := secrets.Create(t.Context(), &corev1.Secret{ObjectMeta: meta, Type: corev1.SecretTypeServiceAccountToken},
+	_, err = secrets.Create(t.Context(), &corev1.Secret{ObjectMeta: meta, Type: corev1.SecretTypeServiceAccountToken},
 		metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)

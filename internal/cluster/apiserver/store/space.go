@@ -2,12 +2,12 @@ package store
 
 import (
 	"context"
-	"fmt"
-	"os"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/atomicfile"
 )
 
 const (
@@ -97,20 +97,11 @@ func (h *housekeeper) defragment() {
 	defer h.startPurging()
 	err := h.etcd.Server.Defragment()
 	if err == nil {
-		err = syncDir(dir)
+		err = atomicfile.SyncDir(dir)
 	}
 	if err != nil {
 		h.log.Warn("defragmenting the store failed; its file stays larger than necessary", "error", err)
 	}
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("sync the database's folder: %w", err)
-	}
-	defer d.Close()
-	return d.Sync()
 }
 
 // startPurging removes the files of the log that etcd has released, until stopPurging.
