@@ -21,7 +21,7 @@ func monotonic(recorded time.Time) time.Time {
 // doubled each time up to 300 s, and starts over after 10 minutes without a failure (doBackOff of
 // pkg/kubelet/kuberuntime).
 type restartBackOff struct {
-	hash      uint64 // of the container's specification
+	spec      string // image and resources; a change starts over, as upstream
 	delay     time.Duration
 	restarted time.Time
 	instance  kubecontainer.ContainerID // the last one that has ended

@@ -141,8 +141,8 @@ func (s podStarter) backOff(pod *v1.Pod, c *v1.Container, runtime *kubecontainer
 		return nil
 	}
 	b := s.restarts[c.Name]
-	if hash := kubecontainer.HashContainer(c); b == nil || b.hash != hash {
-		b = &restartBackOff{hash: hash}
+	if spec := c.Image + " " + c.Resources.String(); b == nil || b.spec != spec {
+		b = &restartBackOff{spec: spec}
 		s.restarts[c.Name] = b
 	}
 	due, ok := b.take(runtime.ContainerStatuses[i])
