@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"minato/internal/apply/status"
 	"minato/internal/cluster/kubeconfig"
@@ -40,7 +41,7 @@ func (u *up) startNetwork() error {
 	u.OnClose(u.network.Close)
 	u.Run("host", func(ctx context.Context) error { return u.network.Keep(ctx, u.reportHost) })
 	for _, n := range u.network.Notices {
-		u.Say("  %s; run: %s", n.Problem, n.Command)
+		u.Say("  %s; run: %s", strings.TrimSuffix(n.Problem, "."), n.Command)
 	}
 	hidden, err := u.network.Overlaps(u.Context())
 	if err != nil {

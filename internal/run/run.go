@@ -170,6 +170,11 @@ func (u *up) start() error {
 	if err != nil {
 		return err
 	}
+	for _, f := range u.board.Findings() {
+		if f.Broken {
+			u.Say("  problem: %s", f.Text)
+		}
+	}
 	u.Run("free memory", heap.ReturnWhenIdle)
 	if err := progress.Limit("the kubeconfig to be written", waitLimit, u.writeKubeconfig); err != nil {
 		return err

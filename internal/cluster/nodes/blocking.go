@@ -17,6 +17,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
+const kubeletPort = 10250
+
 // crossing is a kind of connection that has to cross the host's firewalls.
 type crossing struct {
 	way     Way
@@ -29,8 +31,10 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 	inside, from, api := linkID{podLink(""), math.MaxInt32}, b.PodCIDR, b.HostAddr
 	if b.onHost != nil {
 		from, api = b.onHost.pods, b.onHost.addr
-	} else if link, err := h.link(b.link); link == nil {
+	} else if link, err := h.link(b.link); err != nil {
 		return nil, err
+	} else if link == nil { // before the start
+		inside.name, from = b.link, b.NodeCIDR
 	} else {
 		inside, from = idOf(link), b.NodeCIDR
 	}
@@ -55,6 +59,9 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 		add(HostToNodes, "this machine does not reach the nodes", packet{hook: nfnl.Output, out: inside, dst: from})
 		return all, nil
 	}
+	add(HostToNodes, "probes and Ingresses do not reach pods", packet{hook: nfnl.Output, out: inside, dst: from})
+	add(HostToItself, "`kubectl logs` and `exec` do not reach the kubelet", packet{hook: nfnl.Input,
+		in: linkID{"lo", loopbackIndex}, src: single(api), dst: single(api), port: kubeletPort})
 	add(PodsToPods, "pods do not reach each other",
 		packet{hook: nfnl.Forward, in: inside, out: linkID{podLink("other"), inside.index - 1}, src: from, dst: from})
 	for _, dns := range b.onHost.own {
@@ -171,7 +178,7 @@ func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f Finding,
 	}
 	if f.Broken = f.Cuts != 0; f.Broken {
 		f.Text = fmt.Sprintf("%s of the nftables table %s %s drops packets, so %s; change that, or run: %s", place,
-			ch.Family, ch.Table, strings.Join(problems, ", and "), b.cure(ch))
+			ch.Family, ch.Table, strings.Join(problems, ", and "), b.cure(ch, f.Cuts))
 	}
 	return f, nil
 }
@@ -191,13 +198,19 @@ func (b border) passagesAt(hook nfnl.Hook) []passage {
 	return []passage{{out: b.link}}
 }
 
-// cure returns the commands that let the cluster's traffic pass a base chain.
-func (b border) cure(ch nfnl.Chain) string {
+// cure returns the commands that let the cluster's traffic pass a base chain, which cuts some ways.
+func (b border) cure(ch nfnl.Chain, cuts Way) string {
 	if ch.Table == "firewalld" {
 		return b.notice(nfnl.Table{Name: ch.Table}, ch.Name).Command
 	}
+	passages := b.passagesAt(ch.Hook)
+	if cuts&HostToItself != 0 && ch.Hook == nfnl.Input {
+		passages = append(passages, passage{in: "lo"})
+	} else if cuts&HostToItself != 0 {
+		passages = append(passages, passage{out: "lo"})
+	}
 	var all []string
-	for _, p := range b.passagesAt(ch.Hook) {
+	for _, p := range passages {
 		if ch.Family != nfnl.Inet && slices.Contains([]string{inputChain, forwardChain, outputChain}, ch.Name) &&
 			slices.Contains([]string{filterTable, "mangle", "raw", "security"}, ch.Table) {
 			all = append(all, fmt.Sprintf("%s -t %s -I %s %s", b.iptables(), ch.Table, ch.Name, p.iptables()))

@@ -214,3 +214,52 @@ func TestPortsOfAHostNodeAreRestored(t *testing.T) {
 		t.Errorf("the port of a deleted pod is back:\n%s", rules)
 	}
 }
+
+func TestChainsBetweenTheHostAndItsPodsAreNamedAndCured(t *testing.T) {
+	for what, tt := range map[string]struct{ rules, named string }{
+		"output": {"hook output priority 0; policy drop; oif lo accept; ct state established accept", "probes"},
+		"loopback": {"hook input priority 0; policy drop; ip daddr 127.0.0.1 accept; ct state established accept; " +
+			"ip saddr 10.244.0.0/16 accept", "kubelet"},
+	} {
+		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			w := netnstest.New(t)
+			n := up(t, hostConfig(t, w))
+			p := attach(t, n, "node1")
+			to := netnstest.ServeTCP(t, p.NS, "pod", p.addr.String()+":0").Addr.String()
+			if what == "loopback" {
+				to = netnstest.ServeTCP(t, w.Host, "kubelet", netnstest.HostAddr+":10250").Addr.String()
+			}
+			netnstest.Run(t, w.Host, "nft", "table inet mine { chain wall { type filter "+tt.rules+"; }; }")
+			if _, err := netnstest.AskBriefly(w.Host, "tcp", to); err == nil {
+				t.Error("the way is open")
+			}
+			n.reconcile(t.Context(), allChanged)
+			found := n.Findings()
+			if len(found) != 1 || !found[0].Broken || !strings.Contains(found[0].Text, tt.named) {
+				t.Fatalf("got %+v", found)
+			}
+			_, cure, _ := strings.Cut(found[0].Text, "run: ")
+			netnstest.Run(t, w.Host, "sh", "-ec", cure)
+			netnstest.MustAsk(t, w.Host, "tcp", to)
+			if n.reconcile(t.Context(), allChanged); len(n.Findings()) > 0 {
+				t.Errorf("after the cure: %+v", n.Findings())
+			}
+		})
+	}
+}
+
+func TestLookNamesAChainThatWouldKeepTheNodesFromTheAPI(t *testing.T) {
+	w := netnstest.New(t)
+	c := config(t, w, 1)
+	netnstest.Run(t, w.Host, "sh", "-ec", "iptables -P INPUT DROP; "+
+		"nft 'table inet mine { chain door { type filter hook input priority 0; policy drop; }; }'")
+	seen, err := Look(c)
+	if err != nil || len(seen.Notices) != 1 || !strings.Contains(seen.Notices[0].Problem, "chain door") {
+		t.Fatalf("got %+v, %v", seen, err)
+	}
+	netnstest.Run(t, w.Host, "sh", "-ec", seen.Notices[0].Command)
+	if seen, err = Look(c); err != nil || len(seen.Notices) > 0 {
+		t.Errorf("after the cure: %+v, %v", seen, err)
+	}
+}

@@ -80,7 +80,8 @@ func (b border) received() (all []passage) {
 		for _, a := range b.onHost.own {
 			all = append(all, passage{src: b.PodCIDR, dst: single(a)})
 		}
-		all = append(all, passage{dst: single(b.onHost.addr), translated: true})
+		all = append(all, passage{dst: single(b.onHost.addr), translated: true},
+			passage{src: b.onHost.pods, answers: true}) // to probes and to the proxy
 	}
 	for _, port := range b.hostPorts {
 		p := passage{in: b.link, dst: single(b.HostAddr), tcpPort: port}

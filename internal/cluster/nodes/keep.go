@@ -60,12 +60,13 @@ type Way uint8
 
 // The ways.
 const (
-	HostToNodes   Way = 1 << iota // from the host to node addresses and load balancer addresses
+	HostToNodes   Way = 1 << iota // from the host to the nodes and load balancers, or to the pods of a Host node
 	PodsToHost                    // from pods and nodes to the API
 	PodsToOutside                 // from pods and nodes to other machines
 	LANToServices                 // from other machines to exposed Services
 	PodsToPods                    // between the pods of a Host node
 	PodsToDNS                     // from the pods of a Host node to the cluster's DNS
+	HostToItself                  // from the API to the kubelet of a Host node
 )
 
 const (

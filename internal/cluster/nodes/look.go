@@ -2,7 +2,11 @@
 
 package nodes
 
-import "minato/internal/sys/nfnl"
+import (
+	"strings"
+
+	"minato/internal/sys/nfnl"
+)
 
 // Firewall lists the firewalls that were found on the host.
 type Firewall struct {
@@ -35,6 +39,38 @@ func Look(cfg Config) (Firewall, error) {
 			f.Opened = append(f.Opened, known.name)
 		}
 	}
-	f.Notices, err = firewall{host, cfg.Name, newBorders(cfg)}.notices()
+	if f.Notices, err = closedToHost(host, cfg); err != nil {
+		return Firewall{}, err
+	}
+	forwarding, err := firewall{host, cfg.Name, newBorders(cfg)}.notices()
+	f.Notices = append(f.Notices, forwarding...)
 	return f, err
+}
+
+// closedToHost returns a notice for each chain that would drop packets between the host and the cluster, and that Up
+// does not open.
+func closedToHost(s *space, cfg Config) (all []Notice, err error) {
+	h := &host{space: s, instance: cfg.Name, borders: newBorders(cfg)}
+	for _, b := range h.borders {
+		crossings, err := h.crossings(b)
+		if err != nil {
+			return nil, err
+		}
+		chains, err := h.foreignChains(b)
+		if err != nil {
+			return nil, err
+		}
+		for _, ch := range chains {
+			if ch.Hook == nfnl.Forward || isKnown(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
+				continue
+			}
+			if f, err := h.blocks(b, ch, crossings); err != nil {
+				return nil, err
+			} else if f.Broken {
+				problem, _, _ := strings.Cut(f.Text, "; ")
+				all = append(all, Notice{problem, b.cure(ch, f.Cuts)})
+			}
+		}
+	}
+	return all, nil
 }

@@ -81,6 +81,11 @@ func (b border) api() netip.AddrPort {
 
 func (p *prober) tryAPI(ctx context.Context, from netns.NS, b border) error {
 	err := tryTCP(ctx, from, b.api().String())
+	// A firewall may accept only translated connections, and those of pods to the Service kubernetes are translated.
+	service := netip.AddrPortFrom(b.ServiceCIDR.Addr().Next(), 443)
+	if err != nil && b.onHost != nil && tryTCP(ctx, from, service.String()) == nil {
+		err = nil
+	}
 	if p.served = p.served || err == nil; !p.served && errors.Is(err, syscall.ECONNREFUSED) {
 		return nil
 	}
@@ -140,7 +145,7 @@ func (h *host) suspects() string {
 		opened := ch.Family != nfnl.Inet && ch.Table == filterTable && (ch.Name == inputChain || ch.Name == outputChain)
 		if ch.Drops && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {
 			named = append(named, fmt.Sprintf("the chain %s of the nftables table %s %s has the policy drop; run: %s",
-				ch.Name, ch.Family, ch.Table, b.cure(ch)))
+				ch.Name, ch.Family, ch.Table, b.cure(ch, 0)))
 		}
 	}
 	if len(named) > 0 {

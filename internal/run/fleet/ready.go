@@ -83,8 +83,8 @@ func (f *Fleet) notReady() (all []string) {
 	return all
 }
 
-// awaited describes what AwaitReady waits for: nodes that are not Ready, and components with errors or without a
-// result.
+// awaited describes what AwaitReady waits for: nodes that are not Ready, components with errors or without a
+// result, and broken parts that may be the cause.
 func (f *Fleet) awaited() string {
 	all := f.notReady()
 	for _, e := range f.cfg.Board.Entries() {
@@ -94,6 +94,11 @@ func (f *Fleet) awaited() string {
 			all = append(all, fmt.Sprintf("%s of node %s: %s", e.Component, e.Node, e.Error))
 		case e.Applied == 0:
 			all = append(all, fmt.Sprintf("%s of node %s", e.Component, e.Node))
+		}
+	}
+	for _, found := range f.cfg.Board.Findings() {
+		if found.Broken {
+			all = append(all, found.Part+": "+found.Text)
 		}
 	}
 	if len(all) == 0 {

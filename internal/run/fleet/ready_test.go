@@ -47,3 +47,13 @@ func TestUpSaysWhatItWaitsForAndDoesNotWaitForever(t *testing.T) {
 		})
 	}
 }
+
+func TestUpNamesABrokenHostWhileItWaits(t *testing.T) {
+	board := new(status.Board)
+	board.Observe("host", status.Finding{Part: "host", Text: "a chain drops", Broken: true},
+		status.Finding{Part: "host", Text: "a range overlaps"})
+	if got := fleetOn(newFeed(), board).awaited(); !strings.Contains(got, "a chain drops") ||
+		strings.Contains(got, "overlaps") {
+		t.Errorf("it waits for %q", got)
+	}
+}
