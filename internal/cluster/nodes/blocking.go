@@ -28,15 +28,15 @@ type crossing struct {
 
 // crossings returns the connections of a border. Those to the outside are left out while the machine is offline.
 func (h *host) crossings(b border) (all []crossing, err error) {
-	inside, from, api := linkID{podLink(""), math.MaxInt32}, b.PodCIDR, b.HostAddr
+	inside, from, api := linkID{podLink(""), math.MaxInt32}, b.NodeCIDR, b.HostAddr
 	if b.onHost != nil {
 		from, api = b.onHost.pods, b.onHost.addr
 	} else if link, err := h.link(b.link); err != nil {
 		return nil, err
 	} else if link == nil { // before the start
-		inside.name, from = b.link, b.NodeCIDR
+		inside.name = b.link
 	} else {
-		inside, from = idOf(link), b.NodeCIDR
+		inside = idOf(link)
 	}
 	add := func(way Way, problem string, p packet) {
 		if p.protocol == 0 {

@@ -111,7 +111,9 @@ func (f *Folder) Sync() ([]Problem, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	all := readAll(f.Source)
-	all[defaultFolder] = all[defaultFolder] // also without settings, it has the mirror
+	if _, ok := all[defaultFolder]; !ok { // also without settings, it has the mirror
+		all[defaultFolder] = registry{}
+	}
 	var errs []error
 	for name, r := range all {
 		errs = append(errs, writeFolder(filepath.Join(f.Dir, name), f.render(r)))
