@@ -149,10 +149,8 @@ func (w *world) explained(s *model.Snapshot) explain.World {
 	return explain.World{
 		Snapshot: s, Names: w.names.View(), Zone: zone, DNS: dnsService, LocalDNS: true,
 		ServiceCIDRs: []netip.Prefix{serviceCIDR},
-		Refuses: func(a netip.Addr) bool {
-			return serviceCIDR.Contains(a) || netip.MustParsePrefix("10.244.0.0/16").Contains(a)
-		},
-		Held: w.held, Resolve: w.resolve,
+		Refuses:      w.network.Refuses,
+		Held:         w.held, Resolve: w.resolve,
 		Listens: func(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
 			return w.network.Listens(node, at, uint8(p))
 		},

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -60,6 +61,8 @@ type world struct {
 	network *nodes.Network
 	names   *dns.Table
 	changes int
+
+	clusterIPs []netip.Addr // that the network knows
 }
 
 type node struct {
@@ -221,6 +224,14 @@ func (w *world) take(yaml string, silent []string) *model.Snapshot {
 	}
 	objects.Fill(w.builder)
 	snapshot := w.builder.Current().WithSilent(silent, model.Empty())
+	taken := map[netip.Addr]string{}
+	for _, c := range model.Diff(model.Empty(), snapshot).Services {
+		for _, a := range snapshot.Service(c.Name).ClusterIPs {
+			taken[a] = c.Name.String()
+		}
+	}
+	w.network.UpdateClusterIPs(w.clusterIPs, taken)
+	w.clusterIPs = slices.Collect(maps.Keys(taken))
 	if err := errors.Join(w.names.Withdraw(w.t.Context(), snapshot),
 		w.names.Publish(w.t.Context(), snapshot, nil)); err != nil {
 		w.t.Fatal(err)
