@@ -78,9 +78,14 @@ func (h *host) join(ctx context.Context, l *lan) error {
 			return fmt.Errorf("mark %s: %w", name, err)
 		}
 	}
-	var addrs []netip.Prefix
+	addrs, err := h.addresses(link) // those that the user has added stay
+	if err != nil {
+		return err
+	}
 	for _, b := range h.borders {
-		addrs = append(addrs, netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits()))
+		if own := netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits()); !slices.Contains(addrs, own) {
+			addrs = append(addrs, own)
+		}
 		if b.ipv6() {
 			if err := h.set(h.ns, sysctls6(name)); err != nil {
 				return err

@@ -152,3 +152,14 @@ func TestAChainThatIsNotOursIsNamedUntilItsCureIsRun(t *testing.T) {
 		})
 	}
 }
+
+func TestAddressesThatTheUserAddsToTheLinkStay(t *testing.T) {
+	w := netnstest.New(t)
+	c := config(t, w, 1)
+	n := up(t, c)
+	netnstest.Run(t, w.Host, "ip", "address", "add", "172.30.0.100/32", "dev", HostLink(c.Name))
+	n.reconcile(t.Context(), allChanged)
+	if have := netnstest.Run(t, w.Host, "ip", "address"); !strings.Contains(have, "172.30.0.100/32") {
+		t.Errorf("the address is gone:\n%s", have)
+	}
+}
