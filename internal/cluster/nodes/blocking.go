@@ -107,26 +107,39 @@ func (h *host) linkWith(addr netip.Addr) (netlink.Link, error) {
 // findBlocking names the chains of other programs that certainly drop connections of the cluster. Only their owner may
 // change them.
 func (h *host) findBlocking(context.Context) (found []Finding, err error) {
+	err = h.eachBlocking(func(_ border, _ nfnl.Chain, f Finding) {
+		if !slices.Contains(found, f) {
+			found = append(found, f)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// eachBlocking calls visit for each chain of another program that drops connections of a border.
+func (h *host) eachBlocking(visit func(border, nfnl.Chain, Finding)) error {
 	for _, b := range h.borders {
 		crossings, err := h.crossings(b)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		chains, err := h.foreignChains(b)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, ch := range chains {
 			f, err := h.blocks(b, ch, crossings)
 			if err != nil {
-				return nil, err
+				return err
 			}
-			if f.Broken && !slices.Contains(found, f) {
-				found = append(found, f)
+			if f.Broken {
+				visit(b, ch, f)
 			}
 		}
 	}
-	return found, nil
+	return nil
 }
 
 // foreignChains lists the base chains of other programs that filter the packets of a border.

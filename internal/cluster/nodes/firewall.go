@@ -63,12 +63,8 @@ func (w firewall) openings() (all []opening, err error) {
 				forward = dockerChain
 			}
 		}
-		sent := []passage{{out: b.link}}
-		if b.onHost != nil {
-			sent = []passage{{dst: b.PodCIDR}}
-		}
 		for _, o := range []opening{{b.nft(), forward, b.forwarded()}, {b.nft(), inputChain, b.received()},
-			{b.nft(), outputChain, sent}} {
+			{b.nft(), outputChain, b.passagesAt(nfnl.Output)}} {
 			// Most firewalls let the host send everything, and need no rule for that.
 			needed := func(ch nfnl.Chain) bool { return ch.Name == o.chain && (ch.Name != outputChain || ch.Drops) }
 			if slices.ContainsFunc(chains, needed) {

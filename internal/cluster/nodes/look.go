@@ -51,26 +51,11 @@ func Look(cfg Config) (Firewall, error) {
 // does not open.
 func closedToHost(s *space, cfg Config) (all []Notice, err error) {
 	h := &host{space: s, instance: cfg.Name, borders: newBorders(cfg)}
-	for _, b := range h.borders {
-		crossings, err := h.crossings(b)
-		if err != nil {
-			return nil, err
+	err = h.eachBlocking(func(b border, ch nfnl.Chain, f Finding) {
+		if ch.Hook != nfnl.Forward && !isKnown(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
+			problem, _, _ := strings.Cut(f.Text, "; ")
+			all = append(all, Notice{problem, b.cure(ch, f.Cuts)})
 		}
-		chains, err := h.foreignChains(b)
-		if err != nil {
-			return nil, err
-		}
-		for _, ch := range chains {
-			if ch.Hook == nfnl.Forward || isKnown(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
-				continue
-			}
-			if f, err := h.blocks(b, ch, crossings); err != nil {
-				return nil, err
-			} else if f.Broken {
-				problem, _, _ := strings.Cut(f.Text, "; ")
-				all = append(all, Notice{problem, b.cure(ch, f.Cuts)})
-			}
-		}
-	}
-	return all, nil
+	})
+	return all, err
 }
