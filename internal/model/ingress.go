@@ -46,7 +46,17 @@ type Ingress struct {
 	Passthrough bool
 	Server      ServerSettings
 	Overrides   Overrides
-	Controller  *Controller // nil unless it is Adopted, and its controller had a ConfigMap
+	Controller  *Controller // nil unless it is Adopted
+	// Written is kept because annotations mean something else in a class that is taken over. It is nil in a stand-in.
+	Written *WrittenIngress
+}
+
+// WrittenIngress has the parts of an Ingress that package source reads again when it knows the class.
+type WrittenIngress struct {
+	Annotations map[string]string
+	Rules       []IngressRule // without aliases
+	TLS         []IngressTLS  // the same
+	Warnings    []string      // about the spec
 }
 
 // IngressClass is a class of any controller.
@@ -179,6 +189,10 @@ type IngressPolicy struct {
 	TakeOverClass string `json:"takeOverClass,omitempty"`
 	// TakeOverConfigMap lists the ConfigMaps of these controllers, see ConfigMapOf. Without it, minato looks for them.
 	TakeOverConfigMap string `json:"takeOverConfigMap,omitempty"`
+	// TakeOverFlags has the flags of these controllers, and TakeOverDefaults values for keys that their ConfigMaps lack.
+	// Both have a line for each setting: see FlagsOf and DefaultsOf.
+	TakeOverFlags    string `json:"takeOverFlags,omitempty"`
+	TakeOverDefaults string `json:"takeOverDefaults,omitempty"`
 	// ShareHosts lets Ingresses of several namespaces use the same host. Without it, a host belongs to one namespace.
 	ShareHosts bool `json:"shareHosts,omitempty"`
 	// SSLPassthrough lets Ingresses leave TLS to their backends. Without it, their annotation has no effect.

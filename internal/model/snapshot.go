@@ -27,6 +27,9 @@ type Snapshot struct {
 	DefaultCertificateProblem string     // why there is none, although the administrator has named a Secret
 	DNSKnown                  bool       // the DNS configuration has been read at least once
 	DNS                       *DNSConfig // nil if nothing is configured
+	// Controllers has the settings of each class that is taken over, in the order of --take-over-class. An unchanged one
+	// is the same pointer in the next snapshot.
+	Controllers []*Controller
 	// SetAside lists the objects whose newest versions are not in force, sorted by name.
 	SetAside []SetAside
 

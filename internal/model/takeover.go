@@ -10,35 +10,6 @@ import (
 	"unicode"
 )
 
-// Controller has the settings of the ingress-nginx whose class was taken over, as far as they are not part of an
-// Ingress's Policy. All Ingresses of the class share it.
-type Controller struct {
-	ConfigMap ObjectName
-	Blocks    []HeaderBlock
-	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
-	NoAuth, NoRedirect []string
-
-	Protecting []string // keys of the ConfigMap that keep requests out
-	Forwarding []string // keys by which a proxy in front says who the client is
-	Ignored    []string // all other keys that have no effect
-}
-
-// ACMEChallenge begins the paths at which a certificate authority checks a host. It uses plain HTTP, and no password.
-const ACMEChallenge = "/.well-known/acme-challenge"
-
-// HeaderBlock refuses the requests in which a header matches a pattern.
-type HeaderBlock struct {
-	Variable string // with the name that it has in a Text, such as "http_user_agent"
-	Pattern  *regexp.Regexp
-}
-
-// Overrides are the annotations of an Ingress that matter only beside the settings of a Controller.
-type Overrides struct {
-	NoGlobalAuth  bool
-	NoModSecurity bool
-	SatisfyAny    bool
-}
-
 // listElements divides the value of a flag.
 func listElements(list string) []string {
 	return strings.FieldsFunc(list, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
@@ -113,4 +84,62 @@ func parseConfigMaps(list string) (map[string]ObjectName, error) {
 		all[class] = name
 	}
 	return all, nil
+}
+
+// AddTakeOverFlag adds a value of the flag --take-over-flag, which has a line for each flag of ingress-nginx.
+func (p *IngressPolicy) AddTakeOverFlag(lines string) error {
+	return addLines(&p.TakeOverFlags, lines, flagLine, "[CLASS:]--FLAG=VALUE")
+}
+
+// AddTakeOverDefault adds a value of the flag --take-over-default, which has a line for each key of the ConfigMap.
+func (p *IngressPolicy) AddTakeOverDefault(lines string) error {
+	return addLines(&p.TakeOverDefaults, lines, defaultLine, "[CLASS:]KEY=VALUE")
+}
+
+// These match a class, which may be missing, and a setting.
+var (
+	flagLine    = regexp.MustCompile(`^(?:([\w.-]+):)?(--?[a-z][\w-]*(?:=.*)?)$`)
+	defaultLine = regexp.MustCompile(`^(?:([\w.-]+):)?([a-z][\w-]*=.*)$`)
+)
+
+func addLines(to *string, lines string, form *regexp.Regexp, usage string) error {
+	for line := range strings.Lines(lines) {
+		switch line = strings.TrimSpace(line); {
+		case line == "":
+		case !form.MatchString(line):
+			return fmt.Errorf("%q is not of the form %s", line, usage)
+		default:
+			*to = strings.TrimPrefix(*to+"\n"+line, "\n")
+		}
+	}
+	return nil
+}
+
+// linesOf returns the settings for all classes, and then those for one class, so that the latter count.
+func linesOf(class, lines string, form *regexp.Regexp) []string {
+	byClass := map[string][]string{}
+	for line := range strings.SplitSeq(lines, "\n") {
+		if m := form.FindStringSubmatch(line); m != nil {
+			byClass[m[1]] = append(byClass[m[1]], m[2])
+		}
+	}
+	if class == "" {
+		return byClass[""]
+	}
+	return append(byClass[""], byClass[class]...)
+}
+
+// FlagsOf returns the flags that the controller of a class had.
+func (p IngressPolicy) FlagsOf(class string) []string {
+	return linesOf(class, p.TakeOverFlags, flagLine)
+}
+
+// DefaultsOf returns the values for the keys that the ConfigMap of a class lacks.
+func (p IngressPolicy) DefaultsOf(class string) map[string]string {
+	all := map[string]string{}
+	for _, line := range linesOf(class, p.TakeOverDefaults, defaultLine) {
+		key, value, _ := strings.Cut(line, "=")
+		all[key] = value
+	}
+	return all
 }

@@ -3,11 +3,13 @@ package source
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/utils/ptr"
 
@@ -50,10 +52,23 @@ func Ingress(o *networkingv1.Ingress) *model.Ingress {
 			out.Hostnames = append(out.Hostnames, in.Hostname)
 		}
 	}
-	annotations(out, o.Annotations, &w)
-	out.Protection.Annotations = fewReasons(out.Protection.Annotations)
-	out.Warnings = w.all()
+	out.Written = &model.WrittenIngress{Annotations: maps.Clone(o.Annotations), Rules: out.Rules, TLS: out.TLS,
+		Warnings: w.all()}
+	delete(out.Written.Annotations, corev1.LastAppliedConfigAnnotation)
+	annotations(out, nil, &w)
 	return out
+}
+
+// readAgain reads the annotations of an Ingress as the controller of its class does.
+func readAgain(i *model.Ingress, class *nginx.Global) {
+	if i.Written == nil {
+		return
+	}
+	var w warnings
+	for _, text := range i.Written.Warnings {
+		w.addf("%s", text)
+	}
+	annotations(i, class, &w)
 }
 
 func class(o *networkingv1.Ingress) string {
@@ -110,9 +125,11 @@ func backend(b *networkingv1.IngressBackend, where string, w *warnings) model.In
 
 // annotations reads those of ingress-nginx, and reports the others: an Ingress that was made for another controller
 // must not behave differently in silence.
-func annotations(out *model.Ingress, all map[string]string, w *warnings) {
-	n := nginx.Read(out.Name.Namespace, all)
-	out.Policy, out.Regex, out.Canary, out.Protection.Annotations = n.Policy, n.Regex, n.Canary, n.Closed
+func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
+	all := out.Written.Annotations
+	n := nginx.ReadFor(class, out.Name.Namespace, all)
+	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
+	out.Policy, out.Regex, out.Canary, out.Protection = n.Policy, n.Regex, n.Canary, model.Protection{Annotations: n.Closed}
 	out.HeaderMap, out.Passthrough = n.HeaderMap, n.Passthrough
 	addAliases(out, n.Aliases, n.WWW)
 	for _, p := range n.Problems {
@@ -138,6 +155,8 @@ func annotations(out *model.Ingress, all map[string]string, w *warnings) {
 		w.addf("%s", hint)
 		out.Hints = append(out.Hints, hint)
 	}
+	out.Protection.Annotations = fewReasons(out.Protection.Annotations)
+	out.Warnings = w.all()
 }
 
 const enableGlobalAuth = nginx.Prefix + "enable-global-auth"
@@ -197,7 +216,7 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 		for i := range out.TLS {
 			if t := &out.TLS[i]; slices.Contains(t.Hosts, r.Host) {
 				for _, m := range more {
-					t.Hosts = append(t.Hosts, m.Host)
+					t.Hosts = append(slices.Clip(t.Hosts), m.Host)
 				}
 			}
 		}

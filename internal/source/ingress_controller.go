@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -93,14 +94,17 @@ type controllers struct {
 	lists   map[ConfigMapQuery]*Objects[*ControllerMap]
 	read    bool                     // all lists
 	byClass map[string]controller    // until a list or a class changes
+	before  map[string]controller    // byClass before that change
 	last    map[string]*nginx.Global // by class; like ingress-nginx, minato keeps the settings of a deleted ConfigMap
 }
 
 // controller is the result for a class.
 type controller struct {
-	global  *nginx.Global // nil: it has no ConfigMap
-	unknown string        // why its settings are not known, with advice
-	warning string
+	global *nginx.Global // nil: it has no ConfigMap
+	// settings are global with the flags and the defaults of the class; nil while the ConfigMaps are not read.
+	settings *nginx.Global
+	unknown  string // why its settings are not known, with advice
+	warning  string
 }
 
 // ControllerMaps returns the ConfigMaps of one of the Policy's ControllerQueries.
@@ -143,9 +147,8 @@ func (w *world) renewControllers(classesChanged bool) (changed bool) {
 		list.all()
 	}
 	if stale {
-		before := c.byClass
-		c.byClass = nil
-		for class, was := range before {
+		c.before, c.byClass = c.byClass, nil
+		for class, was := range c.before {
 			changed = w.controllerOf(class) != was || changed
 		}
 	}
@@ -158,30 +161,46 @@ func (w *world) joinController(i *model.Ingress) {
 	if other := w.IngressClasses.known[model.ObjectName{Name: i.OtherClass}]; other != nil && !other.Served {
 		c = w.controllerOfBoth(i.Class, i.OtherClass)
 	}
+	readAgain(i, c.settings)
 	if c.warning != "" {
 		i.Warnings = append(slices.Clip(i.Warnings), c.warning)
 	}
 	if c.unknown != "" {
 		i.Protection.Controller = []string{c.unknown}
 	}
-	if c.global == nil {
+	if c.settings == nil {
 		return
 	}
 	var closed []string
-	i.Controller = &c.global.Controller
-	if i.Policy.Access, closed = c.global.Inherit(i.Policy.Access, i.Overrides); len(closed) > 0 {
+	i.Controller = &c.settings.Controller
+	if i.Policy.Access, closed = c.settings.Inherit(i.Policy.Access, i.Overrides); len(closed) > 0 {
 		i.Protection.Controller = []string{fmt.Sprintf("minato cannot give the protection that these keys of ConfigMap %s "+
-			"ask for: %s; remove them if everybody may have access", c.global.ConfigMap, strings.Join(closed, ", "))}
+			"ask for: %s; remove them if everybody may have access", c.settings.ConfigMap, strings.Join(closed, ", "))}
 	}
 	// An allowed range that contains the proxy in front would let everybody in. `migrate ingress` has its own words.
-	if a := i.Policy.Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && len(c.global.Forwarding) > 0 &&
+	if a := i.Policy.Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && len(c.settings.Forwarding) > 0 &&
 		!w.Policy.TrustsProxies && !w.Policy.AdoptAll {
 		i.Warnings = append(slices.Clip(i.Warnings), fmt.Sprintf("its lists of addresses see a proxy in front and not the "+
 			"client, because %s of ConfigMap %s has no effect; if there is such a proxy, start minato with "+
-			"--trusted-proxies or --proxy-protocol", c.global.Forwarding[0], c.global.ConfigMap))
+			"--trusted-proxies or --proxy-protocol", c.settings.Forwarding[0], c.settings.ConfigMap))
 	}
-	i.Protection.Annotations = slices.DeleteFunc(slices.Clone(i.Protection.Annotations),
-		func(name string) bool { return name == enableGlobalAuth })
+	if c.global != nil {
+		i.Protection.Annotations = slices.DeleteFunc(slices.Clone(i.Protection.Annotations),
+			func(name string) bool { return name == enableGlobalAuth })
+	}
+}
+
+// takenOver returns the settings of the classes that are taken over, once they are known.
+func (w *world) takenOver() (all []*model.Controller) {
+	for _, class := range w.Policy.TakenOver() {
+		if own := w.IngressClasses.known[model.ObjectName{Name: class}]; own != nil && own.Served {
+			continue
+		}
+		if c := w.controllerOf(class); c.settings != nil {
+			all = append(all, &c.settings.Controller)
+		}
+	}
+	return all
 }
 
 // controllerOfBoth is for an Ingress whose annotation and field name different classes. ingress-nginx follows the
@@ -215,6 +234,12 @@ func (w *world) controllerOf(class string) controller {
 		c.last = map[string]*nginx.Global{}
 	}
 	found = w.findController(class)
+	if was := c.before[class]; was.settings != nil && was.global == found.global {
+		found.settings = was.settings
+	} else {
+		found.settings = cmp.Or(found.global, new(nginx.Global)).For(class, w.Policy.FlagsOf(class),
+			w.Policy.DefaultsOf(class))
+	}
 	if c.byClass[class] = found; found.unknown == "" {
 		c.last[class] = found.global
 	}

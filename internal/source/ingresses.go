@@ -26,6 +26,7 @@ func (w *world) commitIngresses(e *model.Edit) {
 			e.DeleteIngress(name)
 		}
 	}
+	e.SetControllers(w.takenOver())
 	if !w.ingressesKnown && w.referencesRead() {
 		w.ingressesKnown = true
 		e.SetIngressesKnown()
@@ -118,39 +119,41 @@ func (w *world) referencesRead() bool {
 func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	out := *i
 	out.SharesHosts = w.Policy.ShareHosts
-	unused := i.Passthrough && !w.Policy.SSLPassthrough
-	out.Passthrough = i.Passthrough && w.Policy.SSLPassthrough
 	c := w.IngressClasses.known[model.ObjectName{Name: i.Class}]
-	if w.Policy.AdoptAll {
-		out.Served, out.Adopted = true, true
-		if unused { // nobody knows the flags with which minato would run
-			hint := "annotation " + nginx.Prefix + "ssl-passthrough works with the flag --ssl-passthrough of minato " +
-				"(ingress-nginx: --enable-ssl-passthrough)"
-			out.Warnings, out.Hints = append(slices.Clip(i.Warnings), hint), append(slices.Clip(i.Hints), hint)
-		}
-		if c == nil || !c.Served {
-			w.joinController(&out)
-		}
+	foreign := c == nil || !c.Served
+	out.Adopted = w.Policy.AdoptAll || w.Policy.TakesOver(i.Class) && foreign
+	if out.Served = out.Adopted || !foreign && w.Policy.serves(i.Class); !out.Served {
+		out.Warnings, out.Passthrough = w.Policy.unserved(i, c), false
 		return &out
 	}
-	if unused {
-		out.Warnings = append(slices.Clip(i.Warnings), "annotation "+nginx.Prefix+"ssl-passthrough has no effect without "+
-			"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy")
-	}
-	out.Adopted = w.Policy.TakesOver(i.Class) && (c == nil || !c.Served)
-	if out.Served = out.Adopted || c != nil && c.Served && w.Policy.serves(i.Class); !out.Served {
-		out.Warnings = w.Policy.unserved(i, c)
-		return &out
-	}
-	out.TLS = slices.Clone(i.TLS)
-	out.Warnings = slices.Clip(out.Warnings)
-	w.joinPasswords(&out)
-	if out.Adopted {
+	out.TLS, out.Warnings, out.Hints = slices.Clone(i.TLS), slices.Clip(i.Warnings), slices.Clip(i.Hints)
+	if out.Adopted && foreign {
 		w.joinController(&out)
 	}
+	w.allowPassthrough(&out)
+	if w.Policy.AdoptAll {
+		return &out
+	}
+	w.joinPasswords(&out)
 	w.joinHeaders(&out)
 	w.joinCertificates(&out)
 	return &out
+}
+
+// allowPassthrough leaves TLS to the backends of an Ingress only if the administrator allows that.
+func (w *world) allowPassthrough(i *model.Ingress) {
+	if !i.Passthrough || w.Policy.SSLPassthrough || i.Controller != nil && i.Controller.Flags.SSLPassthrough {
+		return
+	}
+	i.Passthrough = false
+	if w.Policy.AdoptAll { // nobody knows the flags with which minato would run
+		hint := "annotation " + nginx.Prefix + "ssl-passthrough works with the flag --ssl-passthrough of minato " +
+			"(ingress-nginx: --enable-ssl-passthrough)"
+		i.Warnings, i.Hints = append(i.Warnings, hint), append(i.Hints, hint)
+		return
+	}
+	i.Warnings = append(i.Warnings, "annotation "+nginx.Prefix+"ssl-passthrough has no effect without "+
+		"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy")
 }
 
 // joinCertificates gives an Ingress the certificates of its Secrets.

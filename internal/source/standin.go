@@ -174,6 +174,7 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 func closedPaths(i *model.Ingress) *model.Ingress {
 	out := *i
 	out.Policy, out.HeaderMap, out.Warnings, out.Hints = model.RoutePolicy{}, model.ObjectName{}, nil, nil
+	out.Written = nil
 	out.Policy.Rewrite = i.Policy.Rewrite // it makes the paths regular expressions
 	out.Protection.Annotations = []string{"all of them (the Ingress is set aside)"}
 	if i.Canary != nil {

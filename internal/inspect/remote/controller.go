@@ -30,7 +30,7 @@ func controllerNotes(s *model.Snapshot) (notes []string) {
 	}
 	for _, class := range slices.Sorted(maps.Keys(byClass)) {
 		c := byClass[class]
-		if c == nil {
+		if c == nil || c.ConfigMap == (model.ObjectName{}) {
 			notes = append(notes, fmt.Sprintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, "+
 				"name it with --take-over-configmap, here and when you start minato", class))
 			continue
@@ -73,7 +73,7 @@ func missedConfigMaps(s *model.Snapshot, running []*model.Controller) (problems 
 // controllerProblems lists the protection of an Ingress that depends on more than its class being taken over.
 func controllerProblems(s *model.Snapshot, i *model.Ingress) (problems []string) {
 	front := standardService
-	if c := i.Controller; c != nil {
+	if c := i.Controller; c != nil && c.ConfigMap != (model.ObjectName{}) {
 		front = c.ConfigMap
 		a := i.Policy.Access
 		if len(c.Forwarding) > 0 && (i.Policy.Limits != nil || a != nil && len(a.Allow)+len(a.Deny) > 0) {

@@ -34,6 +34,7 @@ type exchange struct {
 	path      table.Path  // in its normal form
 	rule      *table.Rule // nil until it is found
 	policy    *model.RoutePolicy
+	class     *model.Controller  // of the rule, or else of the port; nil unless that class was taken over
 	share     *model.RoutePolicy // of the chosen backend; nil if it has none
 	onlyHTTPS bool
 

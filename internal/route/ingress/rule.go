@@ -120,7 +120,7 @@ func (r *rule) finish(host string) *table.Rule {
 		out.CookiePath = r.Written
 	}
 	if c := r.of.Controller; c != nil {
-		out.Blocks = c.Blocks
+		out.Blocks, out.Controller = c.Blocks, c
 	}
 	return &out
 }

@@ -60,7 +60,8 @@ func (r *Rule) blocks(value Variables) bool {
 func (r *Rule) refusal(status int, title, text string) *Rule {
 	body := model.Text{{Literal: fmt.Sprintf("%d %s\n%s\n", status, title, text)}}
 	out := &Rule{Match: r.Match, Source: r.Source, Host: r.Host, Written: r.Written, Default: r.Default, HSTS: r.HSTS,
-		AnswerProtects: true, Policy: &model.RoutePolicy{Answer: &model.Answer{Status: status, Body: body}}}
+		Controller: r.Controller, AnswerProtects: true,
+		Policy: &model.RoutePolicy{Answer: &model.Answer{Status: status, Body: body}}}
 	out.When = nil
 	return out
 }

@@ -69,6 +69,9 @@ type Port struct {
 	Public    uint16
 	TLS       bool
 	Listeners Hosts[*Listener]
+	// Controller has the settings for connections, and for requests without a rule. It is nil unless the port belongs to a
+	// class that was taken over.
+	Controller *model.Controller
 	// HasPassthrough says that some host has a Passthrough, so the proxy must keep the start of each connection.
 	HasPassthrough bool
 }

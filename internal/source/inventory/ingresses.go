@@ -28,7 +28,7 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 		if !like(controller) && !like(i.Class) && !i.Regex && (i.Class != "" || !someNginx) {
 			withoutHabits(i)
 		}
-		i.Protection = model.Protection{}
+		i.Protection, i.Written = model.Protection{}, nil // without Written, these changes stay
 		all = append(all, i)
 	}
 	return all

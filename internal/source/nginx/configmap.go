@@ -23,12 +23,68 @@ type Global struct {
 		All                                []string
 		Allow, Deny, External, ModSecurity []string // for the Ingresses that do not override this part
 	}
+
+	data      map[string]string // of the ConfigMap
+	inherited map[string]string // values for the annotations that an Ingress lacks
 }
 
-// ReadConfigMap reads the keys that keep requests out. Like Read, it never fails.
+// Installation is what an ingress-nginx was started with.
+type Installation struct {
+	Class     string
+	ConfigMap model.ObjectName // zero: it had none
+	Data      map[string]string
+	Flags     []string
+}
+
+// ReadConfigMap reads a ConfigMap whose class is not known yet.
 func ReadConfigMap(name model.ObjectName, data map[string]string) *Global {
-	g := &Global{Controller: model.Controller{ConfigMap: name, NoAuth: []string{model.ACMEChallenge},
-		NoRedirect: []string{model.ACMEChallenge}}}
+	return ReadInstallation(Installation{ConfigMap: name, Data: data})
+}
+
+// For returns the settings for a class with this ConfigMap. defaults has values for the keys that it lacks.
+func (g *Global) For(class string, flags []string, defaults map[string]string) *Global {
+	data := map[string]string{}
+	maps.Copy(data, defaults)
+	maps.Copy(data, g.data)
+	out := ReadInstallation(Installation{Class: class, ConfigMap: g.ConfigMap, Data: data, Flags: flags})
+	if g.data == nil { // a stand-in is closed without a key
+		out.Closed.All = append(out.Closed.All, g.Closed.All...)
+	}
+	return out
+}
+
+func (g *Global) title() string {
+	if g.ConfigMap == (model.ObjectName{}) {
+		return "--take-over-default"
+	}
+	return "ConfigMap " + g.ConfigMap.String()
+}
+
+// inheritedKeys are the keys of the ConfigMap that are defaults for the annotations of the same names.
+const inheritedKeys = "client-body-buffer-size custom-http-errors disable-proxy-intercept-errors force-ssl-redirect " +
+	"limit-rate limit-rate-after load-balance preserve-trailing-slash proxy-body-size proxy-buffer-size proxy-buffering " +
+	"proxy-buffers-number proxy-busy-buffers-size proxy-connect-timeout proxy-cookie-domain proxy-cookie-path " +
+	"proxy-http-version proxy-max-temp-file-size proxy-next-upstream proxy-next-upstream-timeout " +
+	"proxy-next-upstream-tries proxy-read-timeout proxy-redirect-from proxy-redirect-to proxy-request-buffering " +
+	"proxy-send-timeout relative-redirects service-upstream ssl-redirect upstream-hash-by upstream-hash-by-subset " +
+	"upstream-hash-by-subset-size use-port-in-redirects"
+
+// ReadInstallation reads the ConfigMap and the flags. Like Read, it never fails.
+func ReadInstallation(in Installation) *Global {
+	data := in.Data
+	g := &Global{data: data, inherited: map[string]string{}, Controller: model.Controller{Class: in.Class,
+		ConfigMap: in.ConfigMap, NoAuth: []string{model.ACMEChallenge}, NoRedirect: []string{model.ACMEChallenge}}}
+	// keys reads the keys as if they were annotations. Those that nobody asks it for have no effect.
+	keys := &reader{configMap: g.title(), annotations: map[string]string{}, Settings: Settings{Read: map[string]bool{}}}
+	for key, value := range data {
+		keys.annotations[Prefix+key] = value
+	}
+	for key := range strings.FieldsSeq(inheritedKeys) {
+		g.inherited[key] = keys.written(key)
+	}
+	g.readFlags(in.Flags)
+	g.readKeys(keys)
+	g.Problems, g.Hints = append(g.Problems, keys.Problems...), append(g.Hints, keys.Hints...)
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		value := strings.TrimSpace(data[key])
 		switch on, _ := strconv.ParseBool(value); {
@@ -44,12 +100,16 @@ func ReadConfigMap(name model.ObjectName, data map[string]string) *Global {
 		case key == "enable-modsecurity" && !on:
 		case g.protect(key, value):
 			g.Protecting = append(g.Protecting, key)
-		case !strings.HasPrefix(key, "global-auth-"):
+		case !strings.HasPrefix(key, "global-auth-") && !keys.Read[Prefix+key]:
 			g.Ignored = append(g.Ignored, key)
 		}
 	}
 	g.readAuth(data)
 	return g
+}
+
+// readKeys reads the keys that are neither defaults for annotations nor protection.
+func (g *Global) readKeys(keys *reader) {
 }
 
 // elements divides a list as ingress-nginx does in its ConfigMap, where empty parts do no harm.

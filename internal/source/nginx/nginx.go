@@ -45,14 +45,20 @@ type Settings struct {
 	Read      map[string]bool // names of the annotations that are dealt with
 }
 
-// Read reads all annotations of an Ingress in a namespace. Those that are not in Settings.Read are not known to this
-// package.
+// Read reads all annotations of an Ingress in a namespace, for a class of minato's own. Those that are not in
+// Settings.Read are not known to this package.
 func Read(namespace string, annotations map[string]string) Settings {
-	r := reader{namespace: namespace, annotations: annotations, Settings: Settings{Read: map[string]bool{}}}
+	return ReadFor(nil, namespace, annotations)
+}
+
+// ReadFor is Read for a class that was taken over, unless class is nil.
+func ReadFor(class *Global, namespace string, annotations map[string]string) Settings {
+	r := reader{class: class, namespace: namespace, annotations: annotations, Settings: Settings{Read: map[string]bool{}}}
 	r.readAuthVariables()
 	r.paths()
 	r.redirects()
 	r.backends()
+	r.backendTLS()
 	r.bodies()
 	r.headers()
 	r.mirror()
@@ -84,6 +90,8 @@ func Unsupported(annotation string) bool {
 // reader collects the Settings. Its methods mark every annotation that they ask for as read.
 type reader struct {
 	Settings
+	class         *Global // nil unless the class was taken over
+	configMap     string  // its name, if the annotations are the keys of a ConfigMap
 	namespace     string
 	annotations   map[string]string
 	authVariables map[string]string // see readAuthVariables
@@ -92,11 +100,14 @@ type reader struct {
 // text returns a value without the spaces around it; empty if the annotation is not set.
 func (r *reader) text(name string) string { return strings.TrimSpace(r.written(name)) }
 
-// written returns a value as it is; empty if the annotation is not set.
+// written returns a value as it is. If the annotation is not set, it is the default of the class, or else empty.
 func (r *reader) written(name string) string {
 	value, given := r.annotations[Prefix+name]
 	if given {
 		r.Read[Prefix+name] = true
+	}
+	if value == "" && r.class != nil {
+		return r.class.inherited[name]
 	}
 	return value
 }
@@ -114,7 +125,13 @@ func (r *reader) problem(name, format string, v ...any) {
 	if len(value) > longest {
 		value = strings.ToValidUTF8(value[:longest], "") + "..."
 	}
-	r.Problems = append(r.Problems, fmt.Sprintf("annotation %s is %q: ", Prefix+name, value)+fmt.Sprintf(format, v...))
+	what := "annotation " + Prefix + name
+	if r.configMap != "" {
+		what = "key " + name + " of " + r.configMap
+	} else if r.class != nil && r.annotations[Prefix+name] == "" {
+		what = "key " + name + " of " + r.class.title()
+	}
+	r.Problems = append(r.Problems, fmt.Sprintf("%s is %q: ", what, value)+fmt.Sprintf(format, v...))
 }
 
 // hint reports a problem that has the same result in ingress-nginx.

@@ -127,13 +127,6 @@ func (r *reader) backends() {
 	case "GRPCS":
 		u.Protocol = model.GRPCS
 	}
-	if name := r.text("proxy-ssl-name"); r.option("proxy-ssl-server-name", "off", "on") == "on" {
-		u.ServerName = name
-	}
-	if r.option("proxy-ssl-verify", "off", "on") == "on" {
-		r.close("proxy-ssl-verify", "minato does not verify the certificates of backends")
-	}
-	r.satisfied("proxy-ssl-verify-depth")
 	r.Passthrough = r.flag("ssl-passthrough")
 	for name, d := range map[string]*time.Duration{
 		"proxy-connect-timeout": &u.Connect, "proxy-read-timeout": &u.Read, "proxy-send-timeout": &u.Send,
@@ -156,21 +149,6 @@ func (r *reader) backends() {
 	r.satisfied("upstream-hash-by-subset-size")
 	r.option("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
 	r.satisfied("service-upstream")                 // the backends of a Service are those behind its ClusterIP
-}
-
-// bodies reads sizes. minato streams bodies both ways, so buffers need no settings.
-func (r *reader) bodies() {
-	r.Policy.MaxBody = r.size("proxy-body-size")
-	for _, name := range []string{"client-body-buffer-size", "proxy-buffer-size", "proxy-busy-buffers-size",
-		"proxy-max-temp-file-size"} {
-		r.size(name)
-	}
-	r.number("proxy-buffers-number", 1<<20, 0)
-	r.option("proxy-buffering", "off", "on")
-	r.option("proxy-request-buffering", "on", "off")
-	if r.option("proxy-http-version", "1.1", "1.0") == "1.0" {
-		r.problem("proxy-http-version", "minato uses HTTP/1.1")
-	}
 }
 
 func (r *reader) headers() {

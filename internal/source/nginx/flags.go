@@ -1,0 +1,119 @@
+package nginx
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"minato/internal/model"
+)
+
+// switches are the flags of ingress-nginx and of its logging that need no value.
+const switches = "watch-ingress-without-class ingress-class-by-name profiling update-status update-status-on-shutdown " +
+	"report-node-internal-ip-address version enable-ssl-passthrough disable-leader-election disable-svc-external-name " +
+	"enable-annotation-validation enable-ssl-chain-completion enable-metrics metrics-per-host " +
+	"metrics-per-undefined-host report-status-classes disable-catch-all disable-full-test deep-inspect " +
+	"disable-sync-events enable-topology-aware-routing logtostderr alsologtostderr add_dir_header one_output " +
+	"skip_headers skip_log_headers"
+
+// processFlags only concern the process of ingress-nginx, or say what minato is told in another way.
+const processFlags = "apiserver-host certificate-authority kubeconfig ingress-class ingress-class-by-name configmap " +
+	"publish-service sync-period sync-rate-limit profiling profiler-port health-check-path health-check-timeout " +
+	"healthz-port healthz-host election-id election-ttl disable-leader-election update-status-on-shutdown " +
+	"status-update-interval enable-annotation-validation deep-inspect monitor-max-batch-size http-port https-port " +
+	"ssl-passthrough-proxy-port default-server-port status-port stream-port internal-logger-address " +
+	"validating-webhook validating-webhook-certificate validating-webhook-key disable-full-test shutdown-grace-period " +
+	"post-shutdown-grace-period dynamic-configuration-retries disable-sync-events v vmodule logtostderr " +
+	"alsologtostderr stderrthreshold add_dir_header one_output skip_headers skip_log_headers"
+
+func listed(list, name string) bool { return slices.Contains(strings.Fields(list), name) }
+
+// ProcessFlag reports whether a flag, without its dashes, changes nothing for the requests that minato serves.
+func ProcessFlag(name string) bool { return listed(processFlags, name) }
+
+// Flag is a flag of ingress-nginx, without its dashes.
+type Flag struct{ Name, Value string }
+
+// SplitFlags returns the flags among the arguments of a container. It skips other words, such as the program's name.
+func SplitFlags(args []string) (all []Flag) {
+	for n := 0; n < len(args); n++ {
+		if !strings.HasPrefix(args[n], "-") {
+			continue
+		}
+		name, value, has := strings.Cut(strings.TrimLeft(args[n], "-"), "=")
+		switch {
+		case name == "":
+			continue
+		case has:
+		case listed(switches, name):
+			value = "true"
+		case n+1 < len(args) && !strings.HasPrefix(args[n+1], "-"):
+			n++
+			value = args[n]
+		}
+		all = append(all, Flag{name, value})
+	}
+	return all
+}
+
+// readFlags reads the flags of ingress-nginx. One that limits which Ingresses are served is never ignored.
+func (g *Global) readFlags(args []string) {
+	f, m := &g.Flags, &g.Flags.Metrics
+	objects := map[string]*model.ObjectName{"default-ssl-certificate": &f.DefaultCertificate,
+		"default-backend-service": &f.DefaultBackend, "tcp-services-configmap": &f.TCPServices,
+		"udp-services-configmap": &f.UDPServices}
+	perHost := true
+	booleans := map[string]*bool{"enable-ssl-passthrough": &f.SSLPassthrough, "disable-catch-all": &f.NoCatchAll,
+		"disable-svc-external-name": &f.NoExternalNames, "watch-ingress-without-class": &f.WithoutClass,
+		"enable-metrics": &m.Enabled, "metrics-per-undefined-host": &m.UndefinedHosts, "metrics-per-host": &perHost,
+		"report-status-classes": &m.StatusClasses}
+	buckets := map[string]*[]float64{"time-buckets": &m.TimeBuckets, "length-buckets": &m.LengthBuckets,
+		"size-buckets": &m.SizeBuckets}
+	for _, flag := range SplitFlags(args) {
+		var err error
+		switch name, value := flag.Name, flag.Value; {
+		case objects[name] != nil:
+			*objects[name], err = model.ParseObjectName(value)
+		case booleans[name] != nil:
+			*booleans[name], err = strconv.ParseBool(value)
+		case buckets[name] != nil:
+			*buckets[name], err = parseBuckets(value)
+		case name == "exclude-socket-metrics":
+			m.Excluded = append(m.Excluded, elements(value)...)
+		case name == "publish-status-address":
+			f.PublishAddresses = elements(value)
+		case name == "controller-class":
+			f.ControllerClass = value
+		case name == "watch-namespace":
+			f.Namespace = value
+		case name == "annotations-prefix":
+			if f.AnnotationsPrefix = value + "/"; f.AnnotationsPrefix == Prefix || value == "" {
+				f.AnnotationsPrefix = ""
+			}
+		case name == "watch-namespace-selector" && value != "":
+			g.Closed.All = append(g.Closed.All, "--"+name+" (minato does not read the labels of namespaces)")
+		case ProcessFlag(name), value == "", name == "update-status" && value == "true":
+		case value == "false" && name != "update-status" && listed(switches, name):
+		default:
+			g.Problems = append(g.Problems, fmt.Sprintf("flag --%s of ingress-nginx has no effect", name))
+		}
+		if err != nil {
+			g.Problems = append(g.Problems, fmt.Sprintf("flag --%s of ingress-nginx has no effect: %v", flag.Name, err))
+		}
+	}
+	m.NoHosts = !perHost
+}
+
+// parseBuckets reads the upper bounds of a histogram.
+func parseBuckets(list string) (all []float64, err error) {
+	for _, text := range elements(list) {
+		bound, err := strconv.ParseFloat(text, 64)
+		if err != nil || math.IsNaN(bound) || len(all) > 0 && bound <= all[len(all)-1] {
+			return nil, fmt.Errorf("%q is not a list of growing numbers", list)
+		}
+		all = append(all, bound)
+	}
+	return all, nil
+}
