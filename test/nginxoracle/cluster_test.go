@@ -1,0 +1,246 @@
+//go:build linux
+
+package nginxoracle
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	yamlutil "k8s.io/apimachinery/pkg/util/yaml"
+	"sigs.k8s.io/yaml"
+
+	"minato/internal/model"
+	"minato/internal/proxy"
+	"minato/internal/source"
+	"minato/internal/source/file"
+	"minato/internal/source/nginx"
+)
+
+// cluster has the objects of a case.
+type cluster struct {
+	manifests string
+	pods      []string // the names of their Services, as in installation.services; pod n is at podAddr(n)
+}
+
+func podAddr(n int) string { return fmt.Sprint("10.244.1.", n+1) }
+
+// Services with these names have no endpoint, and an endpoint that refuses connections.
+const emptyService, refusingService = "empty", "down"
+
+func portOf(service string) int32 {
+	if service == refusingService {
+		return backendPort + 1
+	}
+	return backendPort
+}
+
+// document returns an object as a YAML document.
+func document(o runtime.Object) string {
+	text, err := yaml.Marshal(o)
+	if err != nil {
+		panic(err) // API types can always be encoded
+	}
+	return "\n---\n" + string(text) + "\n---\n"
+}
+
+func kind(version, name string) metav1.TypeMeta {
+	return metav1.TypeMeta{APIVersion: version, Kind: name}
+}
+
+// named reads NAME or NAMESPACE/NAME.
+func named(name string) metav1.ObjectMeta {
+	if namespace, rest, has := strings.Cut(name, "/"); has {
+		return metav1.ObjectMeta{Namespace: namespace, Name: rest}
+	}
+	return metav1.ObjectMeta{Namespace: "default", Name: name}
+}
+
+func nameOf(namespace, name string) string {
+	return strings.TrimPrefix(cmp.Or(namespace, "default")+"/"+name, "default/")
+}
+
+func configMap(name string, data map[string]string) string {
+	return document(&corev1.ConfigMap{TypeMeta: kind("v1", "ConfigMap"), ObjectMeta: named(name), Data: data})
+}
+
+// secret has the type of certificates if it has a key.
+func secret(name string, data map[string]string) string {
+	s := &corev1.Secret{TypeMeta: kind("v1", "Secret"), ObjectMeta: named(name), StringData: data}
+	if data["tls.key"] != "" {
+		s.Type = corev1.SecretTypeTLS
+	}
+	return document(s)
+}
+
+// ingress has rules, written "HOST TYPE PATH SERVICE". A fifth word names the Secret with the host's certificate.
+func ingress(name string, annotations map[string]string, rules ...string) string {
+	class := "nginx"
+	i := &networkingv1.Ingress{TypeMeta: kind("networking.k8s.io/v1", "Ingress"), ObjectMeta: named(name),
+		Spec: networkingv1.IngressSpec{IngressClassName: &class}}
+	for key, value := range annotations {
+		if !strings.Contains(key, "/") {
+			key = nginx.Prefix + key
+		}
+		metav1.SetMetaDataAnnotation(&i.ObjectMeta, key, value)
+	}
+	for _, rule := range rules {
+		f := strings.Fields(rule)
+		pathType := networkingv1.PathType(f[1])
+		to := &networkingv1.IngressServiceBackend{Name: f[3], Port: networkingv1.ServiceBackendPort{Number: 80}}
+		r := networkingv1.IngressRule{Host: f[0]}
+		r.HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{
+			{Path: f[2], PathType: &pathType, Backend: networkingv1.IngressBackend{Service: to}}}}
+		if i.Spec.Rules = append(i.Spec.Rules, r); len(f) > 4 {
+			i.Spec.TLS = append(i.Spec.TLS, networkingv1.IngressTLS{Hosts: f[:1], SecretName: f[4]})
+		}
+	}
+	return document(i)
+}
+
+// decodeAll returns the objects of one kind.
+func decodeAll[T any](t *testing.T, manifests, kind string) (all []*T) {
+	t.Helper()
+	for decoder := yamlutil.NewYAMLToJSONDecoder(strings.NewReader(manifests)); ; {
+		var raw runtime.RawExtension
+		var meta metav1.TypeMeta
+		if err := decoder.Decode(&raw); errors.Is(err, io.EOF) {
+			return all
+		} else {
+			check(t, err)
+		}
+		if check(t, yaml.Unmarshal(raw.Raw, &meta)); meta.Kind == kind {
+			all = append(all, new(T))
+			check(t, yaml.Unmarshal(raw.Raw, all[len(all)-1]))
+		}
+	}
+}
+
+// cluster completes the manifests: with the Services that are missing, and with one pod for each Service.
+func (c installation) cluster(t *testing.T) cluster {
+	t.Helper()
+	text := c.manifests + secret("tls", serverKeys().data()) + configMap("ingress-nginx/ingress-nginx-controller", c.keys)
+	if c.annotations != nil || len(decodeAll[networkingv1.Ingress](t, text, "Ingress")) == 0 {
+		text += ingress("app", c.annotations, "app.test Prefix / web"+map[bool]string{true: " tls"}[c.tls])
+	}
+	var out cluster
+	services := decodeAll[corev1.Service](t, text, "Service")
+	for _, s := range c.missingServices(t, text, services) {
+		s.Spec.ClusterIP = fmt.Sprint("10.96.200.", len(services)+1)
+		services, text = append(services, s), text+document(s)
+	}
+	given := decodeAll[discoveryv1.EndpointSlice](t, text, "EndpointSlice")
+	for _, s := range services {
+		if s.Spec.Type == corev1.ServiceTypeExternalName || s.Name == emptyService ||
+			slices.ContainsFunc(given, func(e *discoveryv1.EndpointSlice) bool {
+				return e.Labels[discoveryv1.LabelServiceName] == s.Name
+			}) {
+			continue
+		}
+		name, number := nameOf(s.Namespace, s.Name), portOf(s.Name)
+		slice := &discoveryv1.EndpointSlice{TypeMeta: kind("discovery.k8s.io/v1", "EndpointSlice"), ObjectMeta: named(name),
+			AddressType: discoveryv1.AddressTypeIPv4,
+			Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{podAddr(len(out.pods))}}}}
+		slice.Labels = map[string]string{discoveryv1.LabelServiceName: s.Name}
+		for _, p := range s.Spec.Ports {
+			slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Port: &number})
+		}
+		out.pods, text = append(out.pods, name), text+document(slice)
+	}
+	out.manifests = text
+	return out
+}
+
+// missingServices returns the Services that the case names and does not define. They have port 80, and those that the
+// Ingresses ask for.
+func (c installation) missingServices(t *testing.T, text string, defined []*corev1.Service) (all []*corev1.Service) {
+	need := func(name string, port networkingv1.ServiceBackendPort) {
+		same := func(s *corev1.Service) bool { return nameOf(s.Namespace, s.Name) == name }
+		if slices.ContainsFunc(defined, same) {
+			return
+		}
+		if !slices.ContainsFunc(all, same) {
+			all = append(all, &corev1.Service{TypeMeta: kind("v1", "Service"), ObjectMeta: named(name),
+				Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Name: "http", Port: 80}}}})
+		}
+		ports := &all[slices.IndexFunc(all, same)].Spec.Ports
+		samePort := func(p corev1.ServicePort) bool { return p.Name == port.Name || p.Port == port.Number }
+		if !slices.ContainsFunc(*ports, samePort) {
+			*ports = append(*ports, corev1.ServicePort{Name: cmp.Or(port.Name, fmt.Sprint("port-", port.Number)),
+				Port: cmp.Or(port.Number, int32(20000+len(*ports)))})
+		}
+	}
+	for _, name := range append([]string{"web"}, c.services...) {
+		need(strings.TrimPrefix(name, "default/"), networkingv1.ServiceBackendPort{Number: 80})
+	}
+	for _, i := range decodeAll[networkingv1.Ingress](t, text, "Ingress") {
+		backends := []*networkingv1.IngressBackend{i.Spec.DefaultBackend}
+		for _, rule := range i.Spec.Rules {
+			for _, p := range cmp.Or(rule.HTTP, &networkingv1.HTTPIngressRuleValue{}).Paths {
+				backends = append(backends, &p.Backend)
+			}
+		}
+		for _, b := range backends {
+			if b != nil && b.Service != nil {
+				need(nameOf(i.Namespace, b.Service.Name), b.Service.Port)
+			}
+		}
+	}
+	return all
+}
+
+// startMinato runs the source and the proxy. It reads the objects as files, so all are known before the first request.
+func startMinato(t *testing.T, c installation, objects cluster) *side {
+	t.Helper()
+	s := newSide(t, "minato", c, objects)
+	policy := c.policy
+	policy.TakeOverClass = cmp.Or(policy.TakeOverClass, "nginx")
+	check(t, policy.AddTakeOverFlag(strings.Join(c.flags, "\n")))
+	builder := source.NewBuilder()
+	builder.Update(func(b *source.Batch) { b.Policy.IngressPolicy = policy })
+	var read file.Objects
+	check(t, read.Parse("the case", []byte(objects.manifests)))
+	read.Fill(builder)
+	s.snapshot = builder.Current()
+
+	certificate, err := proxy.DefaultCertificate(filepath.Join(t.TempDir(), "default.pem"))
+	check(t, err)
+	var errorLog lockedBuffer
+	s.proxy, err = proxy.New(proxy.Config{Settings: c.settings, Netns: s.ns, Domain: "cluster.local",
+		Addrs: []netip.Addr{netip.MustParseAddr(proxyAddr)}, Default: certificate, LogWriter: &s.accessLog,
+		Log: slog.New(slog.NewTextHandler(&errorLog, nil))})
+	check(t, err)
+	check(t, s.proxy.Publish(t.Context(), s.snapshot, func(model.ServiceName) bool { return false }))
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error)
+	go func() { ended <- s.proxy.Run(ctx) }()
+	t.Cleanup(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+		if t.Failed() || *show {
+			var text bytes.Buffer
+			for i := range s.snapshot.Ingresses() {
+				fmt.Fprintf(&text, "Ingress %s: warnings %q, protection %+v\n", i.Name, i.Warnings, i.Protection)
+			}
+			t.Logf("minato:\n%s%s", &text, errorLog.String())
+		}
+	})
+	await(t, "minato listens", s.proxy.Listening)
+	return s
+}
