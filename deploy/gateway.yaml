@@ -13,6 +13,11 @@ spec:
   matchConditions:
   - name: account
     expression: request.userInfo.username == 'system:serviceaccount:kube-system:minato-agent'
+  - name: not-a-moved-address # `minato migrate cluster` makes these EndpointSlices, and the proxies keep them current
+    expression: >-
+      !(request.resource.resource == 'endpointslices' && request.operation == 'UPDATE' &&
+        oldObject.metadata.?labels[?'endpointslice.kubernetes.io/managed-by'].orValue('') == 'minato-agent' &&
+        has(object.metadata.labels) && object.metadata.labels == oldObject.metadata.labels)
   variables:
   - {name: resource, expression: request.resource.resource}
   - {name: status, expression: "request.?subResource.orValue('') == 'status'"}

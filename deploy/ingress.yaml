@@ -14,7 +14,7 @@ rules:
   resources: [secrets] # TLS certificates, and those that Ingresses name; a right cannot be limited to them
   verbs: [list, watch]
 - apiGroups: [""]
-  resources: [configmaps] # those named by custom-headers, and that of an ingress-nginx whose class is taken over
+  resources: [configmaps] # those that Ingresses name, and those of an ingress-nginx whose class is taken over
   verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -39,19 +39,23 @@ dns:
 # One Deployment, Service and account for each class.
 ingress:
   enabled: true
-  classes: # each can override the keys below
+  classes: # each can override the keys below; `minato: null` leaves that class out
     minato: {}
-  createClass: true # false: the IngressClass exists
+  createClass: true # false: the IngressClass exists. A class in its own config.take-over-class is never created
   # Also serve the GatewayClass of the same name, which appears once the cluster has the CRDs of the Gateway API.
   # This needs Kubernetes 1.30, and the right to write the Services of Gateways.
   gatewayAPI: true
   replicas: 2
-  hostPorts: false # also serve ports 80 and 443 of the nodes that have a pod
+  hostPorts: false # also serve ports 80 and 443, and the following ones, of the nodes that have a pod
+  tcpPorts: [] # the ports in the ConfigMap tcp-services of a class that is taken over, such as [22]
+  udpPorts: [] # those in udp-services
   service:
     type: auto # LoadBalancer, but NodePort where a cloud may charge for one; or one of these, or ClusterIP
     annotations: {}
     loadBalancerClass: "" # default: the agents' load-balancer-class
-  config: {}
+    externalTrafficPolicy: Local # with Cluster, the proxies do not see the clients' own addresses
+    loadBalancerSourceRanges: []
+  config: {} # a flag that can be repeated takes a list, such as `take-over-flag: [--enable-ssl-passthrough]`
   resources:
     requests: {cpu: 50m, memory: 64Mi}
   nodeSelector: {}

@@ -1,9 +1,18 @@
-{{/* The IngressClass .class, and the Service .name in front of the pods with the labels .selector. */}}
+{{/* The classes that the proxies with these values take over, with commas between them. */}}
+{{- define "minato.takenOver" -}}
+{{- $given := index (.config | default dict) "take-over-class" | default list -}}
+{{- regexSplit "[,\\s]+" (join "," $given) -1 | compact | join "," -}}
+{{- end -}}
+
+{{/*
+The IngressClass .class, and the Service .name in front of the pods with the labels .selector. Optional: streams, the
+pods' ports for tcp-services and udp-services.
+*/}}
 {{- define "minato.front" -}}
 {{- $service := .values.service -}}
 {{- $type := $service.type -}}
 {{- if eq $type "auto" }}{{ $type = include "minato.serviceType" . }}{{ end -}}
-{{- if .values.createClass -}}
+{{- if and .values.createClass (not (has .class (include "minato.takenOver" .values | splitList ","))) -}}
 # It serves Ingresses with this ingressClassName. For those without a class too, annotate it with
 # ingressclass.kubernetes.io/is-default-class=true.
 apiVersion: networking.k8s.io/v1
@@ -28,11 +37,47 @@ spec:
   loadBalancerClass: {{ quote $class }}
   {{- end }}
   {{- if ne $type "ClusterIP" }}
+  {{- if eq $service.externalTrafficPolicy "Cluster" }}
+  externalTrafficPolicy: Cluster
+  {{- else }}
   externalTrafficPolicy: Local # the proxies see the clients' own addresses
+  {{- end }}
+  {{- end }}
+  {{- with $service.loadBalancerSourceRanges }}
+  {{- if ne $type "LoadBalancer" }}
+    {{- fail (printf "class %s has loadBalancerSourceRanges, which do not protect a Service of type %s; set its service.type to LoadBalancer" $.class $type) }}
+  {{- end }}
+  loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
   ipFamilyPolicy: PreferDualStack
   selector: {{ toJson .selector }}
   ports: # the proxies have these targets even where another program has port 80 or 443 of the node
   - {name: http, port: 80, targetPort: 10080}
   - {name: https, port: 443, targetPort: 10443}
+  {{- range .streams }}
+  - {name: {{ .name }}, port: {{ .containerPort }}, protocol: {{ .protocol }}}
+  {{- end }}
+{{- end -}}
+
+{{/* Keeps the objects of ingress-nginx from being deleted while the class .class depends on them. */}}
+{{- define "minato.inUse" -}}
+{{- $label := print "used-by.minato.io/" .class -}}
+# `minato migrate cluster --switch ingress` sets the label, and `--revert ingress` removes it.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: {{ .name }}-in-use}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    objectSelector: {matchExpressions: [{key: {{ $label }}, operator: Exists}]}
+    resourceRules:
+    - {apiGroups: [""], apiVersions: ["*"], resources: [services, configmaps, namespaces], operations: [DELETE]}
+  validations:
+  - expression: "false"
+    message: minato needs this object for the Ingresses of class {{ .class }}; to delete it anyway, remove its label {{ $label }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: {{ .name }}-in-use}
+spec: {policyName: {{ .name }}-in-use, validationActions: [Deny]}
 {{- end -}}

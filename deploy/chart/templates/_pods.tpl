@@ -176,6 +176,14 @@ spec:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
           capabilities: {drop: [ALL]}
-        volumeMounts: [{name: config, mountPath: /etc/minato-agent, readOnly: true}]
-      volumes: [{name: config, configMap: {name: {{ .name }}}}]
+        volumeMounts:
+        - {name: config, mountPath: /etc/minato-agent, readOnly: true}
+        {{- if eq .workload "ingress" }}
+        - {name: bodies, mountPath: /tmp}
+        {{- end }}
+      volumes:
+      - {name: config, configMap: {name: {{ .name }}}}
+      {{- if eq .workload "ingress" }}
+      - {name: bodies, emptyDir: {sizeLimit: 2Gi}} # buffered request bodies
+      {{- end }}
 {{- end -}}

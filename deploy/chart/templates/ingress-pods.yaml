@@ -1,5 +1,6 @@
 {{- if .Values.ingress.enabled -}}
 {{- range $class, $own := .Values.ingress.classes }}
+{{- if kindIs "invalid" $own }}{{ continue }}{{ end }}
 {{- $values := mergeOverwrite (deepCopy $.Values.ingress) $own }}
 {{- $name := ternary "minato-ingress" (print "minato-ingress-" $class) (eq $class "minato") }}
 {{- $selector := dict "app.kubernetes.io/name" "minato-ingress" "minato.io/class" $class }}
@@ -8,7 +9,14 @@
 {{- if not $gateways }}{{ $args = append $args "--gateway-api=false" }}{{ end }}
 {{- $http := dict "name" "http" "containerPort" 10080 }}
 {{- $https := dict "name" "https" "containerPort" 10443 }}
+{{- $streams := list }}
+{{- range $protocol, $ports := dict "tcp" $values.tcpPorts "udp" $values.udpPorts }}
+  {{- range $ports }}
+    {{- $streams = append $streams (dict "name" (printf "%s-%d" $protocol (int .)) "containerPort" (int .) "protocol" (upper $protocol)) }}
+  {{- end }}
+{{- end }}
 {{- if $values.hostPorts }}
+  {{- range $streams }}{{ $_ := set . "hostPort" .containerPort }}{{ end }}
   {{- $args = append $args "--ingress-host-ports" }}
   {{- $_ := set $http "hostPort" 80 }}
   {{- $_ := set $https "hostPort" 443 }}
@@ -16,12 +24,16 @@
 {{- $workload := dict "root" $ "values" $values "workload" "ingress" "name" $name "namespace" $.Release.Namespace
   "class" $class "selector" $selector "args" $args "reads" (ternary (list "nodes") list $values.hostPorts)
   "rules" (print (include "minato.ingressRules" .) "\n" (include "minato.eventRules" .))
-  "ports" (list $http $https (dict "name" "metrics" "containerPort" 10249)) }}
+  "streams" $streams "ports" (concat (list $http $https (dict "name" "metrics" "containerPort" 10249)) $streams) }}
 ---
 {{ include "minato.workload" $workload }}
 {{- if $gateways }}
 ---
 {{ include "minato.gatewayRights" (dict "root" $ "account" $name "class" $class) }}
+{{- end }}
+{{- if and (include "minato.takenOver" $values) (semverCompare ">=1.30.0-0" $.Capabilities.KubeVersion.Version) }}
+---
+{{ include "minato.inUse" $workload }}
 {{- end }}
 {{- /* While the agents serve the class minato, its Service leads to them. */}}
 {{- if not (and (eq $class "minato") (has "ingress" $.Values.agent.components)) }}
