@@ -1,0 +1,86 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"time"
+)
+
+// Stream is an entry of tcp-services or udp-services: a port at the address of an Ingress class, which the proxies
+// forward to a Service.
+type Stream struct {
+	Port     uint16
+	Protocol Protocol // TCP or UDP
+	Service  ServiceName
+	// The port of the Service is ServicePort, or else the one named PortName.
+	ServicePort uint16
+	PortName    string
+	// Decode says that clients begin with a header of the PROXY protocol, and Encode that backends get one.
+	Decode, Encode bool
+}
+
+// Name returns the name that the port has in the Service in front of the proxies, such as "tcp-22".
+func (s Stream) Name() string { return fmt.Sprintf("%s-%d", s.Protocol, s.Port) }
+
+// Compare orders streams by protocol, then port.
+func (s Stream) Compare(o Stream) int {
+	return cmp.Or(cmp.Compare(s.Protocol, o.Protocol), cmp.Compare(s.Port, o.Port))
+}
+
+// StreamSettings are the keys of the ConfigMap of ingress-nginx that apply to all streams of a class.
+type StreamSettings struct {
+	Silence   time.Duration // ends a connection or a session of UDP in which neither side sends anything
+	Responses int           // datagrams that a backend sends for each one of the client; 0: none are expected
+	Tries     int           // how many backends are tried at most; 0: all
+	TryFor    time.Duration // after which no other backend is tried; 0: no limit
+}
+
+// The ports at which the proxies of a node listen for streams. Each class has a block of them.
+const (
+	FirstStreamTarget = 24000
+	LastStreamTarget  = FirstStreamTarget + streamBlocks*MaxStreams - 1
+	MaxStreams        = 250 // of one class, for each protocol
+	streamBlocks      = 16
+)
+
+// StreamTarget returns the port at which the proxies listen for a stream of a class, which is one of all. In a pod, that
+// is the port itself. On a node it may be taken, as 22 is by sshd, so a port in the block of the class stands in.
+//
+// A target moves only if another stream of the same class wants it too, and never to another class. It is 0 for an
+// unknown stream, and for the classes beyond the 16th.
+func StreamTarget(all []*Controller, class string, s Stream, pod bool) uint16 {
+	if pod {
+		return s.Port
+	}
+	all = slices.SortedFunc(slices.Values(all), func(a, b *Controller) int { return cmp.Compare(a.Class, b.Class) })
+	var blocks [streamBlocks]bool
+	for _, c := range all[:min(len(all), streamBlocks)] {
+		block := takeSlot(blocks[:], int(crc32.ChecksumIEEE([]byte(c.Class))%streamBlocks))
+		if c.Class != class {
+			continue
+		}
+		var slots [MaxStreams]bool
+		for _, o := range c.Streams {
+			if o.Protocol != s.Protocol {
+				continue
+			}
+			if slot := takeSlot(slots[:], int(o.Port)); o.Port == s.Port && slot >= 0 {
+				return uint16(FirstStreamTarget + block*MaxStreams + slot)
+			}
+		}
+	}
+	return 0
+}
+
+// takeSlot marks the first free slot from wanted on, and returns it; -1 if all are taken.
+func takeSlot(taken []bool, wanted int) int {
+	for n := range taken {
+		if slot := (wanted + n) % len(taken); !taken[slot] {
+			taken[slot] = true
+			return slot
+		}
+	}
+	return -1
+}

@@ -1,0 +1,128 @@
+package nginx
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/model"
+)
+
+// Streams is what a ConfigMap such as tcp-services asks for.
+type Streams struct {
+	All      []model.Stream // by port
+	Problems []string       // entries that are left out, worded for the administrator
+	Hints    []string       // the Problems of entries that ingress-nginx leaves out too
+}
+
+// ReadStreams reads the ConfigMap of --tcp-services-configmap or --udp-services-configmap. Its keys are ports, and its
+// values NAMESPACE/SERVICE:PORT[:PROXY[:PROXY]].
+func ReadStreams(name model.ObjectName, protocol model.Protocol, data map[string]string) (out Streams) {
+	for _, key := range slices.Sorted(maps.Keys(data)) {
+		s, err := readStream(protocol, key, data[key])
+		upstreamToo := err != nil
+		switch {
+		case err != nil:
+		case protocol == model.TCP && proxyPort(s.Port):
+			err = errors.New("minato's proxies need this port themselves; choose another one")
+		case slices.ContainsFunc(out.All, func(o model.Stream) bool { return o.Port == s.Port }):
+			err = errors.New("another key names the same port")
+		case len(out.All) == model.MaxStreams:
+			err = fmt.Errorf("minato serves %d ports at most; give the others a Service of type LoadBalancer", len(out.All))
+		default:
+			out.All = append(out.All, s)
+			continue
+		}
+		problem := fmt.Sprintf("key %.20s of ConfigMap %s has no effect: %v", key, name, err)
+		if out.Problems = append(out.Problems, problem); upstreamToo {
+			out.Hints = append(out.Hints, problem)
+		}
+	}
+	slices.SortFunc(out.All, model.Stream.Compare)
+	return out
+}
+
+// proxyPort reports whether an Ingress pod listens at a port for HTTP, metrics, health checks or Gateways.
+func proxyPort(port uint16) bool {
+	return slices.Contains([]uint16{10080, 10443, model.MetricsPort, model.HealthPort}, port) ||
+		model.IsTargetPort(int(port))
+}
+
+func readStream(protocol model.Protocol, key, value string) (model.Stream, error) {
+	port, err := strconv.ParseUint(key, 10, 16)
+	s := model.Stream{Protocol: protocol, Port: uint16(port)}
+	switch {
+	case err != nil || port == 0:
+		return s, errors.New("it is not a port")
+	case slices.Contains([]uint16{80, 442, 443, 8181, 10245, 10246, 10247, 10254}, s.Port):
+		return s, errors.New("ingress-nginx reserves this port")
+	}
+	malformed := fmt.Errorf("%.100q is not NAMESPACE/SERVICE:PORT", value)
+	parts := strings.Split(value, ":")
+	if s.Service, err = model.ParseObjectName(parts[0]); err != nil || parts[0] == "" || len(parts) < 2 || parts[1] == "" {
+		return s, malformed
+	}
+	switch number, err := strconv.Atoi(parts[1]); {
+	case err != nil:
+		s.PortName = parts[1]
+	case number < 1 || number > math.MaxUint16:
+		return s, malformed
+	default:
+		s.ServicePort = uint16(number)
+	}
+	if protocol == model.TCP {
+		s.Decode = len(parts) >= 3 && strings.EqualFold(parts[2], "PROXY")
+		s.Encode = len(parts) == 4 && strings.EqualFold(parts[3], "PROXY")
+	}
+	return s, nil
+}
+
+// streamSettings reads the keys of the controller's ConfigMap for all streams.
+func (r *reader) streamSettings() model.StreamSettings {
+	s := model.StreamSettings{Silence: r.timeSpan("proxy-stream-timeout", 10*time.Minute),
+		Responses: r.number("proxy-stream-responses", math.MaxInt32, 1),
+		Tries:     r.number("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
+		TryFor:    r.timeSpan("proxy-stream-next-upstream-timeout", 10*time.Minute)}
+	if !r.flagOr("proxy-stream-next-upstream", true) {
+		s.Tries = 1
+	}
+	return s
+}
+
+// timeSpan reads a time such as "1h30m".
+func (r *reader) timeSpan(name string, otherwise time.Duration) time.Duration {
+	if r.text(name) == "" {
+		return otherwise
+	}
+	d, ok := parseTimeSpan(r.text(name))
+	if !ok {
+		r.problem(name, `write a time like "600s" or "1h"`)
+		return otherwise
+	}
+	return d
+}
+
+var timeSpanPart = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
+
+// parseTimeSpan reads a time as nginx does: numbers with units, of which that for seconds may be missing at the end.
+func parseTimeSpan(text string) (sum time.Duration, ok bool) {
+	const day, longest = 24 * time.Hour, 100 * 365 * 24 * time.Hour
+	units := map[string]time.Duration{"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute,
+		"h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": 365 * day}
+	for text != "" {
+		m := timeSpanPart.FindStringSubmatch(text)
+		if m == nil {
+			return 0, false
+		}
+		n, _ := strconv.ParseInt(m[1], 10, 64) // it has ten digits at most
+		sum = min(sum+min(time.Duration(n), longest/units[m[2]])*units[m[2]], longest)
+		text, ok = text[len(m[0]):], true
+	}
+	return sum, ok
+}

@@ -1,0 +1,65 @@
+package nginx
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"minato/internal/model"
+)
+
+func TestReadStreams(t *testing.T) {
+	git := model.ServiceName{Namespace: "dev", Name: "git"}
+	for _, c := range []struct {
+		protocol   model.Protocol
+		key, value string
+		want       model.Stream
+		problem    string
+		hint       bool
+	}{
+		{model.TCP, "22", "dev/git:2222", model.Stream{ServicePort: 2222}, "", false},
+		{model.TCP, "22", "dev/git:ssh", model.Stream{PortName: "ssh"}, "", false},
+		{model.TCP, "22", "dev/git:ssh:PROXY", model.Stream{PortName: "ssh", Decode: true}, "", false},
+		{model.TCP, "22", "dev/git:ssh::proxy", model.Stream{PortName: "ssh", Encode: true}, "", false},
+		{model.TCP, "22", "dev/git:1:PROXY:PROXY", model.Stream{ServicePort: 1, Decode: true, Encode: true}, "", false},
+		{model.UDP, "22", "dev/git:1:PROXY:PROXY", model.Stream{ServicePort: 1}, "", false},
+		{model.TCP, "ssh", "dev/git:22", model.Stream{}, "not a port", true},
+		{model.TCP, "65558", "dev/git:22", model.Stream{}, "not a port", true},
+		{model.UDP, "443", "dev/git:22", model.Stream{}, "reserves", true},
+		{model.TCP, "22", "git:22", model.Stream{}, "NAMESPACE/SERVICE:PORT", true},
+		{model.TCP, "22", "dev/git", model.Stream{}, "NAMESPACE/SERVICE:PORT", true},
+		{model.TCP, "22", "dev/git:0", model.Stream{}, "NAMESPACE/SERVICE:PORT", true},
+		{model.TCP, "10080", "dev/git:22", model.Stream{}, "need this port", false},
+		{model.TCP, "28000", "dev/git:22", model.Stream{}, "need this port", false},
+	} {
+		got := ReadStreams(model.ObjectName{Namespace: "a", Name: "b"}, c.protocol, map[string]string{c.key: c.value})
+		var want []model.Stream
+		if c.want.Port, c.want.Protocol, c.want.Service = 22, c.protocol, git; c.problem == "" {
+			want = append(want, c.want)
+		}
+		if !slices.Equal(got.All, want) || !strings.Contains(strings.Join(got.Problems, ""), c.problem) ||
+			len(got.Problems)+len(want) != 1 || c.hint != (len(got.Hints) > 0) {
+			t.Errorf("%s %s: %s: got %+v", c.protocol, c.key, c.value, got)
+		}
+	}
+}
+
+func TestStreamSettings(t *testing.T) {
+	const usual = 10 * time.Minute
+	for _, c := range []struct {
+		data map[string]string
+		want model.StreamSettings
+	}{
+		{nil, model.StreamSettings{Silence: usual, Responses: 1, Tries: 3, TryFor: usual}},
+		{map[string]string{"proxy-stream-timeout": "1h 30m", "proxy-stream-responses": "0",
+			"proxy-stream-next-upstream-tries": "0", "proxy-stream-next-upstream-timeout": "5"},
+			model.StreamSettings{Silence: 90 * time.Minute, TryFor: 5 * time.Second}},
+		{map[string]string{"proxy-stream-timeout": "soon", "proxy-stream-next-upstream": "false"},
+			model.StreamSettings{Silence: usual, Responses: 1, Tries: 1, TryFor: usual}},
+	} {
+		if g := ReadConfigMap(model.ObjectName{}, c.data); g.StreamSettings != c.want || len(g.Ignored) > 0 {
+			t.Errorf("%v: got %+v, and no effect of %v", c.data, g.StreamSettings, g.Ignored)
+		}
+	}
+}
