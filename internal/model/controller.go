@@ -13,6 +13,9 @@ type Controller struct {
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string
 
+	Streams        []Stream // of tcp-services and udp-services, in the order of Stream.Compare
+	StreamSettings StreamSettings
+
 	Protecting []string // keys of the ConfigMap that keep requests out
 	Forwarding []string // keys by which a proxy in front says who the client is
 	Ignored    []string // keys that have no effect
