@@ -3,7 +3,6 @@ package model
 import (
 	"cmp"
 	"fmt"
-	"hash/crc32"
 	"slices"
 	"time"
 )
@@ -45,30 +44,26 @@ const (
 	streamBlocks      = 16
 )
 
-// StreamTarget returns the port at which the proxies listen for a stream of a class, which is one of all. In a pod, that
-// is the port itself. On a node it may be taken, as 22 is by sshd, so a port in the block of the class stands in.
+// StreamTarget returns the port at which the proxies listen for a stream of a class, which is one of all. In a pod,
+// that is the port itself. On a node it may be taken, as 22 is by sshd, so a port in the block of the class stands in.
 //
-// A target moves only if another stream of the same class wants it too, and never to another class. It is 0 for an
-// unknown stream, and for the classes beyond the 16th.
+// The blocks are in the order of all, which is that of --take-over-class. A target moves within its block only if
+// another stream wants it too. It is 0 for an unknown stream, and for the classes beyond the 16th.
 func StreamTarget(all []*Controller, class string, s Stream, pod bool) uint16 {
 	if pod {
 		return s.Port
 	}
-	all = slices.SortedFunc(slices.Values(all), func(a, b *Controller) int { return cmp.Compare(a.Class, b.Class) })
-	var blocks [streamBlocks]bool
-	for _, c := range all[:min(len(all), streamBlocks)] {
-		block := takeSlot(blocks[:], int(crc32.ChecksumIEEE([]byte(c.Class))%streamBlocks))
-		if c.Class != class {
+	block := slices.IndexFunc(all, func(c *Controller) bool { return c.Class == class })
+	if block < 0 || block >= streamBlocks {
+		return 0
+	}
+	var slots [MaxStreams]bool
+	for _, o := range all[block].Streams {
+		if o.Protocol != s.Protocol {
 			continue
 		}
-		var slots [MaxStreams]bool
-		for _, o := range c.Streams {
-			if o.Protocol != s.Protocol {
-				continue
-			}
-			if slot := takeSlot(slots[:], int(o.Port)); o.Port == s.Port && slot >= 0 {
-				return uint16(FirstStreamTarget + block*MaxStreams + slot)
-			}
+		if slot := takeSlot(slots[:], int(o.Port)); o.Port == s.Port && slot >= 0 {
+			return uint16(FirstStreamTarget + block*MaxStreams + slot)
 		}
 	}
 	return 0
