@@ -9,6 +9,9 @@ type Controller struct {
 	ConfigMap ObjectName // zero: it has none
 	Flags     ControllerFlags
 
+	Placement   Placement
+	Connections Connections
+
 	Blocks []HeaderBlock
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string

@@ -133,7 +133,7 @@ func (s *Snapshot) Same(o *Snapshot) bool {
 		s.DNSKnown == o.DNSKnown && s.DNS == o.DNS && s.services.root == o.services.root &&
 		s.ingresses.root == o.ingresses.root && s.nodes.root == o.nodes.root && s.namespaces.root == o.namespaces.root &&
 		s.agents.root == o.agents.root && slices.Equal(s.conflicts, o.conflicts) && slices.Equal(s.SetAside, o.SetAside) &&
-		s.GatewayAPI.same(&o.GatewayAPI)
+		s.GatewayAPI.same(&o.GatewayAPI) && slices.Equal(s.Controllers, o.Controllers)
 }
 
 // Edit changes a snapshot before it is published. It must not be kept after With returns.

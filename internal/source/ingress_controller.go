@@ -239,6 +239,7 @@ func (w *world) controllerOf(class string) controller {
 	} else {
 		found.settings = cmp.Or(found.global, new(nginx.Global)).For(class, w.Policy.FlagsOf(class),
 			w.Policy.DefaultsOf(class))
+		w.Policy.placeController(&found.settings.Controller)
 	}
 	if c.byClass[class] = found; found.unknown == "" {
 		c.last[class] = found.global

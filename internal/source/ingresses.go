@@ -129,6 +129,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	out.TLS, out.Warnings, out.Hints = slices.Clone(i.TLS), slices.Clip(i.Warnings), slices.Clip(i.Hints)
 	if out.Adopted && foreign {
 		w.joinController(&out)
+		w.Policy.placeIngress(&out)
 	}
 	w.allowPassthrough(&out)
 	if w.Policy.AdoptAll {

@@ -111,6 +111,7 @@ func ReadInstallation(in Installation) *Global {
 // readKeys reads the keys that are neither defaults for annotations nor protection.
 func (g *Global) readKeys(keys *reader) {
 	g.StreamSettings = keys.streamSettings()
+	g.readConnections(keys)
 }
 
 // elements divides a list as ingress-nginx does in its ConfigMap, where empty parts do no harm.

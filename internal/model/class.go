@@ -1,0 +1,99 @@
+package model
+
+import (
+	"fmt"
+	"hash/crc32"
+	"iter"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Placement says at which address a class is served that was taken over.
+type Placement uint8
+
+// The placements.
+const (
+	AtSharedAddress Placement = iota // that of the process, where it also serves other classes
+	AtOnlyAddress                    // that of the process, which serves no other class
+	AtOwnAddress                     // that of the Service which ClassService names
+)
+
+// Connections has the settings of a class for the connections of clients. A zero time stands for the proxy's default.
+type Connections struct {
+	Idle        time.Duration // between requests
+	Head        time.Duration // for the whole head of a request
+	Body        time.Duration // in which a client sends nothing of a body
+	ProxyHeader time.Duration // for the header of the PROXY protocol
+	NoHTTP2     bool
+}
+
+// The ports at which the proxies of nodes listen for classes with their own addresses. As with Gateways, the socket of
+// a connection says whose it is, and the Service in front is the only record of its ports.
+const (
+	FirstClassTarget = 23800
+	LastClassTarget  = 23999
+)
+
+// IsClassTarget reports whether a port is one of those that are reserved for classes.
+func IsClassTarget(port int) bool { return FirstClassTarget <= port && port <= LastClassTarget }
+
+var (
+	shortLabel = regexp.MustCompile(`^[a-z0-9-]{0,47}[a-z0-9]$`)
+	notInLabel = regexp.MustCompile(`[^a-z0-9-]`)
+)
+
+// ClassService returns the Service in front of a class with its own address, and IngressService for the empty class.
+// A class that does not fit into the name of a Service gets a checksum.
+func ClassService(class string) ServiceName {
+	if class == "" {
+		return IngressService
+	}
+	if !shortLabel.MatchString(class) {
+		class = fmt.Sprintf("%.39s-%08x", notInLabel.ReplaceAllString(class, "-"), crc32.ChecksumIEEE([]byte(class)))
+	}
+	return ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-" + class}
+}
+
+// ClassServices iterates over the Services with a name like those of ClassService, also of classes that are no longer
+// taken over.
+func (s *Snapshot) ClassServices() iter.Seq[*Service] {
+	first := ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-"}
+	return func(yield func(*Service) bool) {
+		for n, svc := range s.services.From(first) {
+			if n.Namespace != first.Namespace || !strings.HasPrefix(n.Name, first.Name) || !yield(svc) {
+				return
+			}
+		}
+	}
+}
+
+// ClassTarget returns the target port that the Service of a class has for port 80 or 443. It is 0 if there is none in
+// the reserved range, or if another port has it too: that would lead the clients of one class to another.
+func (s *Snapshot) ClassTarget(class string, port uint16) (target uint16) {
+	own, uses := ClassService(class), map[uint16]int{}
+	for svc := range s.ClassServices() {
+		for _, p := range svc.Ports {
+			if number, _ := strconv.Atoi(p.TargetPort); p.Protocol == TCP && IsClassTarget(number) {
+				if uses[uint16(number)]++; svc.Name == own && p.Port == port {
+					target = uint16(number)
+				}
+			}
+		}
+	}
+	if uses[target] != 1 {
+		return 0
+	}
+	return target
+}
+
+// ClassBehind returns the class whose own address a Service is; empty if there is none.
+func (s *Snapshot) ClassBehind(n ServiceName) string {
+	for _, c := range s.Controllers {
+		if c.Placement == AtOwnAddress && ClassService(c.Class) == n {
+			return c.Class
+		}
+	}
+	return ""
+}

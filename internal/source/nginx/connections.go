@@ -1,0 +1,48 @@
+package nginx
+
+import (
+	"math"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// maxHead is the proxy's limit for the request line and all headers.
+const maxHead = 36 << 10
+
+// readConnections reads the keys for the connections of clients.
+func (g *Global) readConnections(keys *reader) {
+	c := &g.Connections
+	for _, k := range []struct {
+		name string
+		to   *time.Duration
+	}{{"keep-alive", &c.Idle}, {"client-header-timeout", &c.Head}, {"client-body-timeout", &c.Body}} {
+		seconds := keys.number(k.name, math.MaxInt32, -1)
+		if *k.to = time.Duration(max(seconds, 0)) * time.Second; seconds == 0 {
+			keys.problem(k.name, "minato needs at least one second, and uses its default")
+		}
+	}
+	c.NoHTTP2 = !keys.flagOr("use-http2", true)
+
+	const timeout = "proxy-protocol-header-timeout"
+	if text := keys.written(timeout); text != "" {
+		limit, err := time.ParseDuration(text)
+		if c.ProxyHeader = max(limit, 0); err != nil {
+			keys.hint(timeout, `write a time such as "5s"`)
+		}
+	}
+	const buffers = "large-client-header-buffers"
+	if text := keys.text(buffers); text != "" && !buffersFit(text) {
+		keys.problem(buffers, "the request line and all headers may have %d KB together, and larger requests get error 431",
+			maxHead>>10)
+	}
+}
+
+// buffersFit reports whether a number and a size of buffers, such as "4 8k", hold no more than the proxy accepts.
+func buffersFit(text string) bool {
+	number, size, _ := strings.Cut(text, " ")
+	n, err := strconv.ParseInt(number, 10, 64)
+	r := reader{annotations: map[string]string{Prefix + "size": size}, Settings: Settings{Read: map[string]bool{}}}
+	each := r.size("size")
+	return err == nil && each > 0 && n <= maxHead/each
+}

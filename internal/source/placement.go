@@ -1,0 +1,70 @@
+package source
+
+import (
+	"fmt"
+	"slices"
+
+	"minato/internal/model"
+)
+
+// placement says where a class is served that is taken over. Pods cannot create Services, so all their classes share
+// one address.
+func (p Policy) placement(class string) model.Placement {
+	all := p.TakenOver()
+	other := func(name string) bool { return name != class }
+	switch {
+	case p.IngressClass == "" && slices.Index(all, class) > 0:
+		return model.AtOwnAddress
+	case p.AdoptAll, p.IngressClass == class && !slices.ContainsFunc(all, other):
+		return model.AtOnlyAddress
+	}
+	return model.AtSharedAddress
+}
+
+// placeController completes the new settings of a class by its placement.
+func (p Policy) placeController(c *model.Controller) {
+	if c.Placement = p.placement(c.Class); c.Placement != model.AtSharedAddress {
+		return
+	}
+	if p.IngressClass != "" && len(p.TakenOver()) > 1 {
+		c.Problems = append(c.Problems, "its hosts answer at the same address as those of the other classes of these "+
+			"pods; for an address of its own, "+p.adviseOwnAddress(c.Class))
+	}
+	if p.missesProxyProtocol(c) {
+		c.Problems = append(c.Problems, p.noProxyProtocol(c.Class))
+	}
+}
+
+// missesProxyProtocol reports whether a class asks for the PROXY protocol at an address where it cannot decide that.
+func (p Policy) missesProxyProtocol(c *model.Controller) bool {
+	return slices.Contains(c.Forwarding, "use-proxy-protocol") && c.Placement == model.AtSharedAddress && !p.TrustsProxies
+}
+
+func (p Policy) noProxyProtocol(class string) string {
+	return "key use-proxy-protocol has no effect, because other classes are served at the same address; start minato " +
+		"with --proxy-protocol RANGES, or " + p.adviseOwnAddress(class)
+}
+
+func (p Policy) adviseOwnAddress(class string) string {
+	if p.IngressClass == "" {
+		return fmt.Sprintf("give the class its own address with --take-over-class %s,%s", DefaultIngressClass, class)
+	}
+	return fmt.Sprintf("run pods with --ingress-class %s --take-over-class %[1]s", class)
+}
+
+// placeIngress gives an Ingress that is taken over the address of its class. It closes one whose lists of addresses
+// would see a load balancer instead of the client.
+func (p Policy) placeIngress(i *model.Ingress) {
+	class := i.Class
+	if i.Controller != nil {
+		class = i.Controller.Class
+	}
+	if p.placement(class) == model.AtOwnAddress {
+		i.OwnAddress = class
+	}
+	if a := i.Policy.Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && i.Controller != nil &&
+		p.missesProxyProtocol(i.Controller) {
+		i.Protection.Controller = append(slices.Clip(i.Protection.Controller),
+			"its lists of addresses would see the load balancer and not the client: "+p.noProxyProtocol(class))
+	}
+}
