@@ -12,7 +12,7 @@ import (
 func (p *Plan) Withdraw(next *Plan) *Plan {
 	out := *p
 	out.next = nil
-	if !next.table.Equal(p.table) {
+	if !next.sameTables(p) {
 		out.next = next
 	}
 	next.pools.Diff(p.pools, func(name table.PoolName, old, pool *Pool) {

@@ -7,6 +7,7 @@
 // The files, in reading order:
 //
 //	plan.go      the plan of a node, and how it follows a change
+//	class.go     the classes with their own addresses
 //	gateway.go   the ports of Gateways
 //	lookup.go    the look-ups for a request and for a connection
 //	pool.go      the endpoints behind a port of a Service
@@ -32,23 +33,23 @@ import (
 
 // Plan has the route table and the pools for the proxy of one node. It is immutable. New and Next make one.
 type Plan struct {
-	snapshot  *model.Snapshot
-	ingresses *ingress.Compiled
-	gateways  *gateway.Compiled
-	table     table.Table
-	pools     model.Ordered[table.PoolName, *Pool]
-	uses      poolUses
-	nodes     map[netip.Addr]bool // addresses of nodes, where the proxies listen
-	version   int                 // see Version
-	next      *Plan               // only after Withdraw, and only if its table differs
+	snapshot *model.Snapshot
+	front                     // the shared address, and the ports of Gateways
+	classes  map[string]front // those with their own addresses
+	class    string           // see At
+	gateways *gateway.Compiled
+	pools    model.Ordered[table.PoolName, *Pool]
+	uses     poolUses
+	nodes    map[netip.Addr]bool // addresses of nodes, where the proxies listen
+	version  int                 // see Version
+	next     *Plan               // only after Withdraw, and only if its table differs
 }
 
 // New plans a snapshot, as the snapshot's node sees it.
 func New(s *model.Snapshot) *Plan {
-	none := &Plan{snapshot: model.Empty(), ingresses: ingress.New(), gateways: gateway.New(),
+	none := &Plan{snapshot: model.Empty(), front: emptyFront(), classes: map[string]front{}, gateways: gateway.New(),
 		pools: model.NewOrdered[table.PoolName, *Pool](table.PoolName.Compare),
 		uses:  poolUses{model.NewOrdered[table.PoolName, int](table.PoolName.Compare)}}
-	none.table = none.ingresses.AddPorts(table.Table{}, nil)
 	return none.Next(s)
 }
 
@@ -58,14 +59,10 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	n := *p
 	n.snapshot, n.next = s, nil
 	changes := model.Diff(p.snapshot, s)
-	if len(changes.Ingresses) > 0 {
+	if len(changes.Ingresses) > 0 || !slices.Equal(s.Controllers, p.snapshot.Controllers) {
 		n.version++
 	}
-	var hosts []ingress.HostChange
-	n.ingresses, hosts = p.ingresses.Next(changes.Ingresses)
-	if len(hosts) > 0 || s.DefaultCertificate != p.snapshot.DefaultCertificate {
-		n.table = n.ingresses.AddPorts(p.table, s.DefaultCertificate)
-	}
+	hosts := n.followIngresses(p, changes.Ingresses)
 
 	stale := map[table.PoolName]bool{}
 	for _, h := range hosts {
@@ -96,7 +93,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 			continue
 		}
 		pool := planPool(name, s).withoutProxies(n.nodes)
-		if old := n.Pool(name); !n.Empty() && (old == nil || old.Problem != pool.Problem) {
+		if old := n.Pool(name); (!n.Empty() || len(n.classes) > 0) && (old == nil || old.Problem != pool.Problem) {
 			n.version++
 		}
 		n.pools = n.pools.Set(name, pool)
@@ -144,7 +141,7 @@ func (u *poolUses) count(rules []*table.Rule, by int, stale map[table.PoolName]b
 	}
 }
 
-// Empty reports whether there is nothing to serve: no Ingress of minato's class.
+// Empty reports whether there is no Ingress to serve at the plan's address.
 func (p *Plan) Empty() bool { return p.ingresses.Empty() }
 
 // Backends returns the backends behind a port of any Service, of which no rule needs to know.
@@ -190,7 +187,7 @@ func (p *Plan) DeletedSources(older *Plan) (deleted []table.ObjectRef) {
 	return deleted
 }
 
-// Hosts returns the hosts of all Ingresses: names first, then wildcards, then the rules for every host.
+// Hosts returns the hosts at the plan's address: names first, then wildcards, then the rules for every host.
 func (p *Plan) Hosts() []*table.Host {
 	rank := func(h *table.Host) string {
 		switch {

@@ -15,15 +15,24 @@ import (
 // in which they are tried, then the same for every Gateway, then every pool with its backends, then what is wrong.
 func (p *Plan) WriteText(w io.Writer) error {
 	var b strings.Builder
-	for _, h := range p.Hosts() {
-		fmt.Fprintf(&b, "host %s%s\n", cmp.Or(h.Name, "(any)"), tlsText(h))
-		for _, r := range h.AllRules() {
-			fmt.Fprintf(&b, "  %s\n", strings.Join(append([]string{r.String()}, Attributes(h, r)...), " "))
-		}
+	p.writeHosts(&b, "")
+	for _, class := range p.Classes() {
+		fmt.Fprintf(&b, "class %s at Service %s\n", class, model.ClassService(class))
+		p.At(class).writeHosts(&b, "  ")
 	}
 	p.writeGateways(&b)
 	for _, pool := range p.Pools() {
 		pool.writeText(&b)
+	}
+	for _, c := range p.snapshot.Controllers {
+		for _, problem := range p.ClassProblems(c) {
+			fmt.Fprintf(&b, "problem class %s: %s\n", c.Class, problem)
+		}
+	}
+	for _, class := range p.Classes() {
+		if problem := p.Unreachable(class); problem != "" {
+			fmt.Fprintf(&b, "problem %s\n", problem)
+		}
 	}
 	for i := range p.snapshot.Ingresses() {
 		for _, problem := range p.Problems(i.Name) {
@@ -37,6 +46,15 @@ func (p *Plan) WriteText(w io.Writer) error {
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+func (p *Plan) writeHosts(b *strings.Builder, indent string) {
+	for _, h := range p.Hosts() {
+		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(h.Name, "(any)"), tlsText(h))
+		for _, r := range h.AllRules() {
+			fmt.Fprintf(b, "%s  %s\n", indent, strings.Join(append([]string{r.String()}, Attributes(h, r)...), " "))
+		}
+	}
 }
 
 func tlsText(h *table.Host) string {

@@ -69,7 +69,7 @@ func TestWhatIngressNginxProtectsStaysProtected(t *testing.T) {
 		url, userAgent string
 		want           int
 	}{
-		{"office.test/", "curl", 403}, {"alias.test/page", "curl", 200}, {"alias.test/admin/x", "curl", 401},
+		{"office.test/", "curl", 404}, {"alias.test/page", "curl", 200}, {"alias.test/admin/x", "curl", 401},
 		{"alias.test/", "curl", 302}, {"alias.test/metrics%2Fx", "curl", 403}, {"site.test" + acme + "token", "curl", 200},
 		{"site.test" + acme + "../../admin", "curl", 401}, {"site.test/page", "SomeBot/1", 403},
 		{"site.test/page", "bad client", 403}, {"site.test/page", "bad client 2", 200},

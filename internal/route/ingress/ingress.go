@@ -47,6 +47,7 @@ type Compiled struct {
 	claims       model.Ordered[string, *claims] // by hostKey
 	reports      model.Ordered[string, *report] // the same
 	served       int                            // number of Ingresses
+	adopted      map[string]int                 // the same, by the class that was taken over
 	passthroughs int                            // number of hosts with a Passthrough
 }
 
@@ -58,7 +59,7 @@ type HostChange struct{ Old, New *table.Host }
 
 // New returns the result for no Ingresses.
 func New() *Compiled {
-	return &Compiled{claims: model.NewOrdered[string, *claims](strings.Compare),
+	return &Compiled{adopted: map[string]int{}, claims: model.NewOrdered[string, *claims](strings.Compare),
 		reports: model.NewOrdered[string, *report](strings.Compare)}
 }
 
@@ -68,6 +69,7 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 		return c, nil
 	}
 	n := *c
+	n.adopted = maps.Clone(c.adopted)
 	for key := range n.updateClaims(changes) {
 		pattern := patternOf(key)
 		change := HostChange{Old: n.hosts.Get(pattern)}
@@ -102,7 +104,8 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 			c.setClaims(key, slices.Insert(slices.Clone(all), at, change.New))
 			dirty[key] = true
 		}
-		c.served += countServed(change.New) - countServed(change.Old)
+		c.count(change.New, 1)
+		c.count(change.Old, -1)
 	}
 	for _, key := range slices.Collect(maps.Keys(dirty)) {
 		for _, i := range c.naming(key) {
@@ -130,12 +133,18 @@ func (c *Compiled) setClaims(key string, all []*model.Ingress) {
 	}
 }
 
-func countServed(i *model.Ingress) int {
-	if i != nil && i.Served && i.Canary == nil {
-		return 1
+// count adds or subtracts an Ingress, which may be nil.
+func (c *Compiled) count(i *model.Ingress, by int) {
+	if i == nil || !i.Served || i.Canary != nil {
+		return
 	}
-	return 0
+	if c.served += by; i.Controller != nil {
+		c.adopted[i.Controller.Class] += by
+	}
 }
+
+// AllOf reports whether all Ingresses belong to one class that was taken over.
+func (c *Compiled) AllOf(class string) bool { return c.adopted[class] == c.served }
 
 func countPassthrough(h *table.Host) int {
 	if h != nil && h.Passthrough != nil {
@@ -151,12 +160,13 @@ func (c *Compiled) Empty() bool { return c.served == 0 }
 func (c *Compiled) Hosts() table.Hosts[*table.Host] { return c.hosts }
 
 // AddPorts returns t with the two ports of the Ingresses. Both have one listener for every name, because only the Host
-// header decides about the route. The default certificate may be nil.
-func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate) table.Table {
+// header decides about the route. The default certificate and the class of the ports may be nil.
+func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate, class *model.Controller) table.Table {
 	var listeners table.Hosts[*table.Listener]
 	listeners = listeners.With(table.Pattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
-	return t.With(&table.Port{Number: HTTPPort, Listeners: listeners}).
-		With(&table.Port{Number: HTTPSPort, Listeners: listeners, TLS: true, HasPassthrough: c.passthroughs > 0})
+	return t.With(&table.Port{Number: HTTPPort, Listeners: listeners, Controller: class}).
+		With(&table.Port{Number: HTTPSPort, Listeners: listeners, Controller: class, TLS: true,
+			HasPassthrough: c.passthroughs > 0})
 }
 
 // hostKey returns the key of a host. The key of the wildcard "*.example.com" is ".example.com", which is never the name

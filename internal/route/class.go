@@ -1,0 +1,152 @@
+package route
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/route/ingress"
+	"minato/internal/route/table"
+)
+
+// front has the routes at one address.
+type front struct {
+	ingresses *ingress.Compiled
+	table     table.Table
+}
+
+// emptyFront has the ports of Ingresses, and no hosts.
+func emptyFront() front {
+	none := ingress.New()
+	return front{none, none.AddPorts(table.Table{}, nil, nil)}
+}
+
+// next compiles the changes of the Ingresses at the address. own is the class that it belongs to; empty for the shared
+// address.
+func (f front) next(own string, all []model.IngressChange, last, s *model.Snapshot) (front, []ingress.HostChange) {
+	here := func(i *model.Ingress) *model.Ingress {
+		if i == nil || i.OwnAddress != own {
+			return nil
+		}
+		return i
+	}
+	var changes []model.IngressChange
+	for _, c := range all {
+		if c.Old, c.New = here(c.Old), here(c.New); c.Old != nil || c.New != nil {
+			changes = append(changes, c)
+		}
+	}
+	var hosts []ingress.HostChange
+	f.ingresses, hosts = f.ingresses.Next(changes)
+	class := s.Controller(own)
+	if own == "" {
+		class = f.soleController(s)
+	}
+	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() {
+		f.table = f.ingresses.AddPorts(f.table, s.DefaultCertificate, class)
+	}
+	return f, hosts
+}
+
+// soleController returns the class whose settings count for the shared ports: the one that has all Ingresses there.
+// So its settings never change what another class gets.
+func (f front) soleController(s *model.Snapshot) *model.Controller {
+	for _, c := range s.Controllers {
+		if c.Placement != model.AtOwnAddress && f.ingresses.AllOf(c.Class) {
+			return c
+		}
+	}
+	return nil
+}
+
+func (f front) controller() *model.Controller { return f.table.Port(ingress.HTTPPort).Controller }
+
+// followIngresses brings the changes of Ingresses and of their classes since last into p.
+func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts []ingress.HostChange) {
+	p.front, hosts = last.front.next("", changes, last.snapshot, p.snapshot)
+	p.classes = maps.Clone(last.classes)
+	add := func(class string) {
+		if _, has := p.classes[class]; !has && class != "" {
+			p.classes[class] = emptyFront()
+		}
+	}
+	for _, c := range p.snapshot.Controllers {
+		if c.Placement == model.AtOwnAddress {
+			add(c.Class)
+		}
+	}
+	for _, c := range changes {
+		if c.New != nil {
+			add(c.New.OwnAddress)
+		}
+	}
+	for class, f := range p.classes {
+		f, more := f.next(class, changes, last.snapshot, p.snapshot)
+		if p.classes[class], hosts = f, append(hosts, more...); f.controller() == nil && f.ingresses.Hosts().Empty() &&
+			f.ingresses.Empty() {
+			delete(p.classes, class)
+		}
+	}
+	return hosts
+}
+
+// sameTables reports whether two plans have the same routes at all addresses.
+func (p *Plan) sameTables(o *Plan) bool {
+	return p.table.Equal(o.table) && maps.EqualFunc(p.classes, o.classes, func(a, b front) bool {
+		return a.table.Equal(b.table)
+	})
+}
+
+// Classes returns the classes that have their own addresses, sorted.
+func (p *Plan) Classes() []string { return slices.Sorted(maps.Keys(p.classes)) }
+
+// At returns the plan as it looks at the own address of a class: its ports 80 and 443 have only the hosts of that
+// class, and it has no other ports. For the empty class, it returns p. The result is only for look-ups.
+func (p *Plan) At(class string) *Plan {
+	if class == "" {
+		return p
+	}
+	view := *p
+	if view.front, view.class = p.classes[class], class; view.ingresses == nil {
+		view.front = emptyFront()
+	}
+	if p.next != nil {
+		view.next = p.next.At(class)
+	}
+	return &view
+}
+
+// Targets returns the ports at which the proxies listen for a class with its own address. They are zero unless its
+// Service has both.
+func (p *Plan) Targets(class string) Ports {
+	at := Ports{p.snapshot.ClassTarget(class, UsualPorts.HTTP), p.snapshot.ClassTarget(class, UsualPorts.HTTPS)}
+	if at.HTTP == 0 || at.HTTPS == 0 {
+		return Ports{}
+	}
+	return at
+}
+
+// Unreachable says why the proxies do not listen for a class with its own address; empty if they do.
+func (p *Plan) Unreachable(class string) string {
+	if p.Targets(class) != (Ports{}) {
+		return ""
+	}
+	return fmt.Sprintf("class %q is not served, because it needs a Service %s whose ports 80 and 443 lead to the "+
+		"proxies, with target ports from %d to %d that no other class has", class, model.ClassService(class),
+		model.FirstClassTarget, model.LastClassTarget)
+}
+
+// ClassProblems lists the settings of a class that do not work as they are written, for the administrator.
+func (p *Plan) ClassProblems(c *model.Controller) []string {
+	all := slices.Clone(c.Problems)
+	if len(c.Ignored) > 0 {
+		all = append(all, "these keys of its ConfigMap have no effect: "+strings.Join(c.Ignored, ", "))
+	}
+	if c.Placement == model.AtSharedAddress && p.controller() != c {
+		all = append(all, "its settings for connections and for unknown hosts have no effect while Ingresses of other "+
+			"classes are served at the same address")
+	}
+	return all
+}
