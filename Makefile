@@ -130,6 +130,11 @@ conformance-gateway: build ## run the Gateway API's suite and write docs/conform
 oracle-dns: ## compare DNS with CoreDNS 1.15.0, answer by answer (a module of its own; builds CoreDNS)
 	cd test/oracle/dns && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -timeout 20m ./...
 
+.PHONY: oracle-ingress
+oracle-ingress: ## as root: compare Ingresses of a class that was taken over with Debian's nginx, request by request; RUN=regex
+	@scripts/setup test
+	go test -count=1 -run '$(RUN)' ./test/nginxoracle
+
 oracle-http2: ## run h2spec, the conformance tests for HTTP/2, against the Ingress proxy (a module of its own)
 	cd test/oracle/h2spec && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 ./...
 
