@@ -39,12 +39,16 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 		read[s.Name] = s
 		return nil
 	})
-	if s, ok := read["take-over-configmap"]; ok && err == nil {
-		if err := cfg.CheckTakeOver(); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := cfg.CheckTakeOver(); err != nil {
+		name, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "--"), " ")
+		if s, ok := read[name]; ok {
 			return s.Wrap(err)
 		}
 	}
-	return err
+	return nil
 }
 
 // givenFlags returns the names of the flags that have been set.
@@ -57,6 +61,9 @@ func givenFlags(fs *flag.FlagSet) map[string]bool {
 // flagText returns a setting as it would be on the command line. A list is the same as its values with commas between
 // them. Flags with a type of package flag have one value; all others have a parser that knows whether they take a list.
 func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
+	if f.Name == "take-over-flag" || f.Name == "take-over-default" { // their values can have commas
+		return strings.Join(s.Values, "\n"), nil
+	}
 	typed, ok := f.Value.(flag.Getter)
 	if !ok {
 		return strings.Join(s.Values, ","), nil

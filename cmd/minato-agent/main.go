@@ -147,6 +147,9 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 		cfg.AddTakeOverClasses)
 	fs.Func("take-over-configmap",
 		"ConfigMap of that controller, as `[CLASS=]NAMESPACE/NAME` or none; default: look for it", cfg.AddTakeOverConfigMaps)
+	fs.Func("take-over-flag", "a flag of that controller, as `[CLASS:]--FLAG=VALUE`; can be repeated", cfg.AddTakeOverFlag)
+	fs.Func("take-over-default", "value for a key that its ConfigMap lacks, as `[CLASS:]KEY=VALUE`; can be repeated",
+		cfg.AddTakeOverDefault)
 	fs.BoolVar(&cfg.Gateways, "gateway-api", true,
 		"let the HTTP proxy also serve the Gateways of the GatewayClass that is named like its IngressClass")
 	fs.BoolVar(&cfg.ShareHosts, "share-hosts", false,

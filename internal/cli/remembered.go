@@ -65,6 +65,12 @@ func flagsOf(c instance.Config) (flags []string) {
 	add("refuse-external-ips", fmt.Sprint(c.NoExternalIPs))
 	add("take-over-class", c.TakeOverClass)
 	add("take-over-configmap", c.TakeOverConfigMap)
+	for line := range strings.SplitSeq(c.TakeOverFlags, "\n") {
+		add("take-over-flag", line)
+	}
+	for line := range strings.SplitSeq(c.TakeOverDefaults, "\n") {
+		add("take-over-default", line)
+	}
 	add("share-hosts", fmt.Sprint(c.ShareHosts))
 	add("ssl-passthrough", fmt.Sprint(c.SSLPassthrough))
 	if c.DefaultCertificate.Name != "" {

@@ -149,6 +149,10 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"also serve the Ingresses of these classes, such as nginx, whose own controller is gone")
 	fl.Var(client.RepeatedValue("stringSlice", f.cfg.AddTakeOverConfigMaps), "take-over-configmap",
 		"ConfigMap of that controller, as [CLASS=]NAMESPACE/NAME or none (default: look for it)")
+	fl.Var(client.RepeatedValue("stringArray", f.cfg.AddTakeOverFlag), "take-over-flag",
+		"a flag of that controller, as [CLASS:]--FLAG=VALUE; can be repeated")
+	fl.Var(client.RepeatedValue("stringArray", f.cfg.AddTakeOverDefault), "take-over-default",
+		"value for a key that its ConfigMap lacks, as [CLASS:]KEY=VALUE; can be repeated")
 	fl.BoolVar(&f.cfg.ShareHosts, "share-hosts", false,
 		"let Ingresses of several namespaces use the same host; otherwise it belongs to the namespace of the oldest one")
 	fl.BoolVar(&f.cfg.SSLPassthrough, "ssl-passthrough", false,
@@ -253,6 +257,8 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("refuse-external-ips"), &want.NoExternalIPs, f.cfg.NoExternalIPs)
 	set(given("take-over-class"), &want.TakeOverClass, f.cfg.TakeOverClass)
 	set(given("take-over-configmap"), &want.TakeOverConfigMap, f.cfg.TakeOverConfigMap)
+	set(given("take-over-flag"), &want.TakeOverFlags, f.cfg.TakeOverFlags)
+	set(given("take-over-default"), &want.TakeOverDefaults, f.cfg.TakeOverDefaults)
 	set(given("share-hosts"), &want.ShareHosts, f.cfg.ShareHosts)
 	set(given("ssl-passthrough"), &want.SSLPassthrough, f.cfg.SSLPassthrough)
 	set(given("default-ssl-certificate"), &want.DefaultCertificate, f.cfg.DefaultCertificate)

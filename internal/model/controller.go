@@ -12,6 +12,16 @@ type Controller struct {
 	Placement   Placement
 	Connections Connections
 
+	// Maps are the ConfigMaps that its keys and flags name.
+	Maps []ObjectName
+	// DefaultCertificate is that of Flags.DefaultCertificate; nil if there is none, or if it cannot be used.
+	DefaultCertificate *Certificate
+
+	Edge    Edge
+	Headers ClassHeaders
+	// RateStatus and ConnectionsStatus answer the requests beyond the Limits of an Ingress.
+	RateStatus, ConnectionsStatus int
+
 	Blocks []HeaderBlock
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string
@@ -21,7 +31,7 @@ type Controller struct {
 
 	Protecting []string // keys of the ConfigMap that keep requests out
 	Forwarding []string // keys by which a proxy in front says who the client is
-	Ignored    []string // keys that have no effect
+	Ignored    []string // keys that change nothing for requests: they tune nginx, or ingress-nginx does not know them
 	Problems   []string // keys and flags that do not work as they are written, worded for the administrator
 	Hints      []string // the Problems that change nothing for requests, or that ingress-nginx has too
 }
@@ -38,7 +48,7 @@ type ControllerFlags struct {
 	WithoutClass      bool   // it also serves the Ingresses that have no class
 	Namespace         string // the only one that it serves; empty: all
 	NoCatchAll        bool   // it serves no Ingress that is for every host
-	AnnotationsPrefix string // with the slash; empty: the usual one
+	AnnotationsPrefix string // with the slash; empty: the flag is not given
 
 	ControllerClass string // spec.controller of its IngressClasses; empty: the usual one
 	Metrics         ControllerMetrics

@@ -37,15 +37,24 @@ func (p *IngressPolicy) AddTakeOverConfigMaps(list string) error {
 	return nil
 }
 
-// CheckTakeOver returns an error if a ConfigMap is named for a class that is not taken over.
-func (p IngressPolicy) CheckTakeOver() error {
-	for _, class := range slices.Sorted(maps.Keys(p.ConfigMaps())) {
-		if len(p.TakenOver()) == 0 || class != "" && !p.TakesOver(class) {
-			return fmt.Errorf("--take-over-configmap %s needs --take-over-class %s; add that flag, or give this one an "+
-				"empty value", p.TakeOverConfigMap, cmp.Or(class, "CLASS"))
+// CheckTakeOver returns an error if a setting is for a class that is not taken over. It begins with the flag.
+func (p IngressPolicy) CheckTakeOver() (err error) {
+	check := func(flag, value, class string) {
+		if err == nil && (len(p.TakenOver()) == 0 || class != "" && !p.TakesOver(class)) {
+			err = fmt.Errorf("--%s %s needs --take-over-class %s; add that flag, or give this one an empty value", flag,
+				value, cmp.Or(class, "CLASS"))
 		}
 	}
-	return nil
+	for _, class := range slices.Sorted(maps.Keys(p.ConfigMaps())) {
+		check("take-over-configmap", p.TakeOverConfigMap, class)
+	}
+	for _, m := range flagLine.FindAllStringSubmatch(p.TakeOverFlags, -1) {
+		check("take-over-flag", m[0], m[1])
+	}
+	for _, m := range defaultLine.FindAllStringSubmatch(p.TakeOverDefaults, -1) {
+		check("take-over-default", m[0], m[1])
+	}
+	return err
 }
 
 // ConfigMapOf returns the ConfigMap that the administrator has named for a class. The name is zero for "none".
@@ -98,8 +107,8 @@ func (p *IngressPolicy) AddTakeOverDefault(lines string) error {
 
 // These match a class, which may be missing, and a setting.
 var (
-	flagLine    = regexp.MustCompile(`^(?:([\w.-]+):)?(--?[a-z][\w-]*(?:=.*)?)$`)
-	defaultLine = regexp.MustCompile(`^(?:([\w.-]+):)?([a-z][\w-]*=.*)$`)
+	flagLine    = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?(--?[a-z][\w-]*(?:=.*)?)$`)
+	defaultLine = regexp.MustCompile(`(?m)^(?:([\w.-]+):)?([a-z][\w-]*=.*)$`)
 )
 
 func addLines(to *string, lines string, form *regexp.Regexp, usage string) error {
@@ -118,10 +127,8 @@ func addLines(to *string, lines string, form *regexp.Regexp, usage string) error
 // linesOf returns the settings for all classes, and then those for one class, so that the latter count.
 func linesOf(class, lines string, form *regexp.Regexp) []string {
 	byClass := map[string][]string{}
-	for line := range strings.SplitSeq(lines, "\n") {
-		if m := form.FindStringSubmatch(line); m != nil {
-			byClass[m[1]] = append(byClass[m[1]], m[2])
-		}
+	for _, m := range form.FindAllStringSubmatch(lines, -1) {
+		byClass[m[1]] = append(byClass[m[1]], m[2])
 	}
 	if class == "" {
 		return byClass[""]

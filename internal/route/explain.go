@@ -79,7 +79,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	main := e.Rule.Main()
 	e.Pool = p.Pool(main.ReadyPool(func(n table.PoolName) bool { return len(p.Pool(n).Backends) > 0 }))
 	defer func() { e.addConditions(parsed) }()
-	if instead := p.Pool(e.Rule.ErrorPool); len(e.Pool.Backends) == 0 && instead != nil && len(instead.Backends) > 0 {
+	if instead := p.Pool(e.Rule.ErrorPool); len(e.Pool.Backends) == 0 && instead != nil && len(instead.Backends) > 0 &&
+		e.Rule.Policy.DefaultBackend.Service != "" {
 		e.Pool = instead
 	}
 	switch e.Redirect = !https && found.RedirectsToHTTPS(); {
@@ -114,11 +115,13 @@ func (e *Explanation) addConditions(path table.Path) {
 	for _, b := range otherShares(e.Rule) {
 		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", b.Weight, e.Rule.TotalWeight(), b)
 	}
-	if e.Pool.Name == e.Rule.ErrorPool {
+	if e.Pool.Name == e.Rule.ErrorPool && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)
 		return
 	}
-	if len(policy.Errors) > 0 {
+	if len(policy.Errors) > 0 && e.Rule.ErrorPool.IsZero() {
+		e.Outcome += fmt.Sprintf("; errors %s become error 404", policy.ErrorList())
+	} else if len(policy.Errors) > 0 {
 		e.Outcome += fmt.Sprintf("; errors %s are answered by %s", policy.ErrorList(), e.Rule.ErrorPool)
 	}
 	for _, m := range policy.Mirrors {

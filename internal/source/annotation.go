@@ -138,3 +138,34 @@ func demandsOf(out *model.Ingress, annotations map[string]string, known map[stri
 	slices.Sort(ignored)
 	return ignored
 }
+
+// vendorDomain matches the domains of annotations that are surely meant for another controller than ingress-nginx.
+var vendorDomain = regexp.MustCompile(`traefik|haproxy|konghq|contour|apisix|higress|ambassador|cilium|` +
+	`^(alb|appgw)\.ingress\.|^nginx\.(org|com)$|(^|\.)f5\.com$|^zalando\.org$`)
+
+// nginxProtects are the annotations of ingress-nginx that keep requests out by themselves.
+const nginxProtects = "auth-tls-secret auth-type auth-url enable-modsecurity *-source-range server-snippet " +
+	"configuration-snippet stream-snippet"
+
+// ignoredByNginx returns the annotations that ask for something, but that the ingress-nginx of a class has never read.
+// It adds them to known. Without the flag --annotations-prefix, and without an annotation that has the usual prefix,
+// another prefix may have been in use.
+func ignoredByNginx(annotations map[string]string, known map[string]bool, class *nginx.Global) (ignored []string) {
+	if class == nil || class.Foreign {
+		return nil
+	}
+	usual := class.Flags.AnnotationsPrefix != ""
+	for key := range annotations {
+		usual = usual || strings.HasPrefix(key, nginx.Prefix)
+	}
+	for key, value := range annotations {
+		domain, name, _ := strings.Cut(key, "/")
+		kind, _ := demanded(key, value)
+		mayBeRead := domain+"/" == nginx.Prefix || !usual && !vendorDomain.MatchString(domain)
+		if known[key] || kind == demandNothing || mayBeRead && (kind == demandCanary || matchesAny(nginxProtects, name)) {
+			continue
+		}
+		known[key], ignored = true, append(ignored, key)
+	}
+	return ignored
+}

@@ -12,25 +12,28 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// HeadersObject is a ConfigMap with headers for the responses of Ingresses.
+// HeadersObject is a ConfigMap that an Ingress or a class names. Most have headers.
 type HeadersObject struct {
 	Name    model.ObjectName
-	size    int // number of its keys
 	headers []model.Header
 	problem string // why some of them are missing
+
+	data    map[string]string // for the settings of a class, which read it in their own ways
+	missing bool
+	refused bool // it is missing, because it may not be read
 }
 
 // NoHeaders stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's answer.
 func NoHeaders(name model.ObjectName, refused error) *HeadersObject {
 	if refused != nil {
-		return &HeadersObject{Name: name, problem: refused.Error()}
+		return &HeadersObject{Name: name, problem: refused.Error(), missing: true, refused: true}
 	}
-	return &HeadersObject{Name: name, problem: "there is no such ConfigMap"}
+	return &HeadersObject{Name: name, problem: "there is no such ConfigMap", missing: true}
 }
 
 // Headers converts a ConfigMap whose keys are names of headers.
 func Headers(o *corev1.ConfigMap) *HeadersObject {
-	out := &HeadersObject{Name: NameOf(o), size: len(o.Data)}
+	out := &HeadersObject{Name: NameOf(o), data: o.Data}
 	var unusable []string
 	for _, name := range slices.Sorted(maps.Keys(o.Data)) {
 		if h, ok := nginx.ResponseHeader(name, o.Data[name]); ok {
@@ -76,7 +79,7 @@ func (w *world) joinHeaders(i *model.Ingress) {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
 			return !matchesAny(standardHeaders, strings.ToLower(h.Name))
 		})
-		if len(headers) < found.size {
+		if len(headers) < len(found.data) {
 			problem = "only standard ones are used of a ConfigMap in another namespace"
 		}
 	}

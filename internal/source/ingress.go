@@ -126,7 +126,7 @@ func backend(b *networkingv1.IngressBackend, where string, w *warnings) model.In
 // annotations reads those of ingress-nginx, and reports the others: an Ingress that was made for another controller
 // must not behave differently in silence.
 func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
-	all := out.Written.Annotations
+	all := withUsualPrefix(out.Written.Annotations, class)
 	n := nginx.ReadFor(class, out.Name.Namespace, all)
 	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
 	out.Policy, out.Regex, out.Canary, out.Protection = n.Policy, n.Regex, n.Canary, model.Protection{Annotations: n.Closed}
@@ -138,7 +138,8 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 	out.Hints = n.Hints
 	out.Server, out.Overrides = serverSettings(out.Name.Namespace, all), overrides(all)
 	n.Read[enableGlobalAuth] = out.Overrides.NoGlobalAuth
-	var unsupported, useless []string
+	var unsupported []string
+	useless := ignoredByNginx(all, n.Read, class)
 	for _, name := range demandsOf(out, all, n.Read) {
 		kind, _ := demanded(name, all[name])
 		if kind != demandNothing || nginx.Unsupported(name) && !isOff(all[name]) {
@@ -150,7 +151,7 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 	if len(unsupported) > 0 {
 		w.addf("annotations without effect, because minato does not support them: %s", shortened(unsupported))
 	}
-	if len(useless) > 0 {
+	if slices.Sort(useless); len(useless) > 0 {
 		hint := "annotations without effect, as in ingress-nginx: " + shortened(useless)
 		w.addf("%s", hint)
 		out.Hints = append(out.Hints, hint)

@@ -1,9 +1,9 @@
 package source
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -136,9 +136,9 @@ func (w *world) controllersRead() bool {
 
 // renewControllers reports whether the settings of a class that is taken over have changed. The lists also have
 // ConfigMaps of other programs, whose changes must not cost all Ingresses.
-func (w *world) renewControllers(classesChanged bool) (changed bool) {
+func (w *world) renewControllers(classes, configMaps, secrets func(model.ObjectName) bool) (changed bool) {
 	c := &w.controllers
-	stale := classesChanged
+	stale := c.forgetSettings(classes, configMaps, secrets)
 	if !c.read && w.controllersRead() {
 		c.read, changed = true, true
 	}
@@ -152,7 +152,7 @@ func (w *world) renewControllers(classesChanged bool) (changed bool) {
 			changed = w.controllerOf(class) != was || changed
 		}
 	}
-	return changed && len(c.lists) > 0
+	return changed && (len(c.lists) > 0 || w.Policy.TakeOverClass != "")
 }
 
 // joinController gives an Ingress that is taken over the protection in the ConfigMap of its controller.
@@ -177,30 +177,16 @@ func (w *world) joinController(i *model.Ingress) {
 		i.Protection.Controller = []string{fmt.Sprintf("minato cannot give the protection that these keys of ConfigMap %s "+
 			"ask for: %s; remove them if everybody may have access", c.settings.ConfigMap, strings.Join(closed, ", "))}
 	}
-	// An allowed range that contains the proxy in front would let everybody in. `migrate ingress` has its own words.
-	if a := i.Policy.Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && len(c.settings.Forwarding) > 0 &&
-		!w.Policy.TrustsProxies && !w.Policy.AdoptAll {
-		i.Warnings = append(slices.Clip(i.Warnings), fmt.Sprintf("its lists of addresses see a proxy in front and not the "+
-			"client, because %s of ConfigMap %s has no effect; if there is such a proxy, start minato with "+
-			"--trusted-proxies or --proxy-protocol", c.settings.Forwarding[0], c.settings.ConfigMap))
+	if w.Policy.TrustsProxies { // minato's own flags decide
+		return
 	}
-	if c.global != nil {
-		i.Protection.Annotations = slices.DeleteFunc(slices.Clone(i.Protection.Annotations),
-			func(name string) bool { return name == enableGlobalAuth })
+	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
+	if a, e := i.Policy.Access, i.Controller.Edge; a != nil && len(a.Allow)+len(a.Deny) > 0 && e.RealIP &&
+		slices.ContainsFunc(e.Trusted, everybody) {
+		hint := fmt.Sprintf("as in ingress-nginx, any client can pass its lists of addresses with the header %s; set "+
+			"proxy-real-ip-cidr to the addresses of the proxies in front", e.ForHeader)
+		i.Warnings, i.Hints = append(slices.Clip(i.Warnings), hint), append(slices.Clip(i.Hints), hint)
 	}
-}
-
-// takenOver returns the settings of the classes that are taken over, once they are known.
-func (w *world) takenOver() (all []*model.Controller) {
-	for _, class := range w.Policy.TakenOver() {
-		if own := w.IngressClasses.known[model.ObjectName{Name: class}]; own != nil && own.Served {
-			continue
-		}
-		if c := w.controllerOf(class); c.settings != nil {
-			all = append(all, &c.settings.Controller)
-		}
-	}
-	return all
 }
 
 // controllerOfBoth is for an Ingress whose annotation and field name different classes. ingress-nginx follows the
@@ -237,9 +223,7 @@ func (w *world) controllerOf(class string) controller {
 	if was := c.before[class]; was.settings != nil && was.global == found.global {
 		found.settings = was.settings
 	} else {
-		found.settings = cmp.Or(found.global, new(nginx.Global)).For(class, w.Policy.FlagsOf(class),
-			w.Policy.DefaultsOf(class))
-		w.Policy.placeController(&found.settings.Controller)
+		found.settings = w.settingsOf(class, found.global)
 	}
 	if c.byClass[class] = found; found.unknown == "" {
 		c.last[class] = found.global
@@ -284,6 +268,10 @@ func (w *world) findController(class string) controller {
 var otherControllers = regexp.MustCompile(
 	`traefik|haproxy|kong|contour|apisix|higress|ambassador|istio|cilium|\.aws/|azure|f5\.com|^nginx\.org/`)
 
+func isOtherController(name string) bool {
+	return otherControllers.MatchString(name) && !strings.Contains(name, "ingress-nginx")
+}
+
 // chooseConfigMap finds the ConfigMap of a class. c is nil if there is no such IngressClass, and last if no ConfigMap
 // was found before.
 func chooseConfigMap(class string, c *ClassObject, all map[model.ObjectName]*ControllerMap,
@@ -291,7 +279,7 @@ func chooseConfigMap(class string, c *ClassObject, all map[model.ObjectName]*Con
 	if c == nil {
 		c = &ClassObject{}
 	}
-	if otherControllers.MatchString(c.controller) && !strings.Contains(c.controller, "ingress-nginx") {
+	if isOtherController(c.controller) {
 		return controller{}
 	}
 	standard := c.controller == "k8s.io/ingress-nginx" || c.controller == "" && class == "nginx"

@@ -252,7 +252,7 @@ func TestEveryNameOfASecretAsksForClientCertificates(t *testing.T) {
 	}
 }
 
-func TestListsOfAddressesBehindAnUntrustedProxyAreReported(t *testing.T) {
+func TestListsOfAddressesThatAnyClientCanPassAreReported(t *testing.T) {
 	list := keys{"allowlist-source-range": "10.0.0.0/8"}
 	for _, c := range []struct {
 		takeover
@@ -260,7 +260,7 @@ func TestListsOfAddressesBehindAnUntrustedProxyAreReported(t *testing.T) {
 	}{{takeover{annotations: list}, true}, {takeover{annotations: list, trusts: true}, false}, {takeover{}, false}} {
 		b := c.start()
 		listMaps(b, controllerMap(standardMap, "", keys{"use-forwarded-headers": "true"}))
-		if got := fmt.Sprint(b.Current().Ingress(site).Warnings); strings.Contains(got, "--trusted-proxies") != c.want {
+		if got := fmt.Sprint(b.Current().Ingress(site).Warnings); strings.Contains(got, "proxy-real-ip-cidr") != c.want {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

@@ -50,18 +50,23 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 	addReferrers(toClass, maps.Keys(classes))
 	addReferrers(toCertificate, maps.Keys(secrets))
 	addReferrers(toPasswords, maps.Keys(w.Passwords.changes()))
-	addReferrers(toHeaders, maps.Keys(w.Headers.changes()))
+	configMaps := w.Headers.changes()
+	addReferrers(toHeaders, maps.Keys(configMaps))
 	if _, changed := secrets[w.Policy.DefaultCertificate]; changed {
 		maps.Copy(stale, w.referrers[reference{kind: toDefaultCertificate}])
 	}
-	if w.renewControllers(len(classes) > 0) { // this is rare, and usually concerns all Ingresses
+	if w.renewControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets)) { // rare, and usually for all Ingresses
 		for name, i := range w.Ingresses.known {
-			if w.Policy.AdoptAll || w.Policy.TakesOver(i.Class) {
+			if w.Policy.AdoptAll || i.Class == "" || w.Policy.TakesOver(i.Class) {
 				stale[name] = struct{}{}
 			}
 		}
 	}
 	return stale
+}
+
+func hasKey[T any](m map[model.ObjectName]T) func(model.ObjectName) bool {
+	return func(name model.ObjectName) bool { _, has := m[name]; return has }
 }
 
 // secret returns the Secret with a certificate that has a name. It is never nil.
@@ -78,8 +83,7 @@ func (w *world) defaultCertificate() (c *model.Certificate, problem string) {
 	}
 	s := w.secret(name)
 	if s.Certificate == nil {
-		problem = fmt.Sprintf("Secret %s, which --default-ssl-certificate names, cannot be used (%s), so clients get a "+
-			"certificate that they do not trust", name, s.Problem)
+		problem = unusableDefault(s)
 	}
 	return s.Certificate, problem
 }
@@ -101,7 +105,7 @@ func impossible(n model.ObjectName) bool {
 // Ingresses with passwords are closed, responses lack headers, and some hosts have the wrong certificate.
 func (w *world) referencesRead() bool {
 	unread := func(n model.ObjectName) bool { return !w.NamedSecrets.read(n) }
-	if !w.controllers.read || slices.ContainsFunc(w.Policy.DefaultSecret(), unread) {
+	if !w.controllers.read || !w.classesRead() || slices.ContainsFunc(w.Policy.DefaultSecret(), unread) {
 		return false
 	}
 	for _, i := range w.Ingresses.known {
@@ -119,9 +123,12 @@ func (w *world) referencesRead() bool {
 func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	out := *i
 	out.SharesHosts = w.Policy.ShareHosts
-	c := w.IngressClasses.known[model.ObjectName{Name: i.Class}]
+	if i.Class == "" {
+		out.Class = w.defaultClass()
+	}
+	c := w.IngressClasses.known[model.ObjectName{Name: out.Class}]
 	foreign := c == nil || !c.Served
-	out.Adopted = w.Policy.AdoptAll || w.Policy.TakesOver(i.Class) && foreign
+	out.Adopted = w.Policy.AdoptAll || w.Policy.TakesOver(out.Class) && foreign
 	if out.Served = out.Adopted || !foreign && w.Policy.serves(i.Class); !out.Served {
 		out.Warnings, out.Passthrough = w.Policy.unserved(i, c), false
 		return &out
@@ -130,6 +137,10 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	if out.Adopted && foreign {
 		w.joinController(&out)
 		w.Policy.placeIngress(&out)
+	}
+	if why := leftOut(&out); why != "" {
+		out.Served, out.Passthrough, out.Warnings, out.Hints = false, false, []string{why}, []string{why}
+		return &out
 	}
 	w.allowPassthrough(&out)
 	if w.Policy.AdoptAll {
@@ -160,7 +171,13 @@ func (w *world) allowPassthrough(i *model.Ingress) {
 // joinCertificates gives an Ingress the certificates of its Secrets.
 func (w *world) joinCertificates(i *model.Ingress) {
 	unnamed := func(t model.IngressTLS) bool { return t.Secret == "" }
-	if _, problem := w.defaultCertificate(); problem != "" && slices.ContainsFunc(i.TLS, unnamed) {
+	_, problem := w.defaultCertificate()
+	if c := i.Controller; c != nil && c.Flags.DefaultCertificate != (model.ObjectName{}) {
+		if problem = ""; c.DefaultCertificate == nil {
+			problem = unusableDefault(w.secret(c.Flags.DefaultCertificate))
+		}
+	}
+	if problem != "" && slices.ContainsFunc(i.TLS, unnamed) {
 		i.Warnings = append(i.Warnings, problem)
 	}
 	for k := range i.TLS {

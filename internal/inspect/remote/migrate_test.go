@@ -57,7 +57,7 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 		"shop/plain": Works, "shop/rewritten": Differs, "shop/passed": Works, "shop/mirrored": Works,
 		"shop/unknown": Works, "shop/invalid": Works, "shop/ciphers": Differs, "shop/huge": Differs, "shop/off": Works,
 		"shop/buffer": Works, "shop/body": Differs,
-		"shop/branded": Differs, "shop/certified": Closed, "team/taking": Differs,
+		"shop/branded": Works, "shop/certified": Closed, "team/taking": Differs,
 	} {
 		if got[name] != want {
 			t.Errorf("%s: %s, want %s", name, got[name], want)

@@ -44,11 +44,12 @@ var requestFilters = [...]func(*exchange) (answered bool){
 
 // responseFilters change every response, whoever has given it.
 var responseFilters = [...]func(*exchange){
-	replaceError, // failure.go
-	speakGRPC,    // grpc.go
-	setHeaders,   // header.go
-	keepSession,  // session.go
-	limitSpeed,   // speed.go
+	replaceError,    // failure.go
+	speakGRPC,       // grpc.go
+	setClassHeaders, // class.go
+	setHeaders,      // header.go
+	keepSession,     // session.go
+	limitSpeed,      // speed.go
 }
 
 // Config is what a Chain needs.

@@ -39,6 +39,9 @@ func replaceError(x *exchange) {
 	}
 	pool := x.routes.Pools.Get(x.rule.ErrorPool)
 	if !pool.Ready() {
+		if x.class != nil && x.policy.DefaultBackend.Service == "" { // ingress-nginx has a default backend of its own
+			x.refuse(http.StatusNotFound, "There is no page for this error.")
+		}
 		return
 	}
 	before, last := x.response.Header.Clone(), x.response.Last

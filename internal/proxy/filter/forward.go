@@ -14,12 +14,10 @@ func buildHeader(x *exchange) bool {
 	in, out := x.in, &x.out
 	h := append(out.Header.Reset(), in.Header...)
 	h.DelHopByHop()
-	h = slices.DeleteFunc(h, func(f message.Field) bool {
-		return replaced.Has(f.Name) || unforwarded(f.Name) && (x.gateway == nil || x.aliasesOwn(f.Name))
-	})
+	h = slices.DeleteFunc(h, func(f message.Field) bool { return replaced.Has(f.Name) || x.withholds(f.Name) })
 	h.Add("X-Request-ID", x.requestID())
 	h.Add("X-Real-IP", x.client)
-	h.Add("X-Forwarded-For", x.client)
+	h.Add("X-Forwarded-For", x.forwardedFor())
 	h.Add("X-Forwarded-Host", x.host)
 	h.Add("X-Forwarded-Port", x.port)
 	h.Add("X-Forwarded-Proto", x.scheme)
@@ -38,6 +36,9 @@ func buildHeader(x *exchange) bool {
 	out.Header, out.Host, out.Informer = h, cmp.Or(in.Host, "backend"), x.responder
 	if out.Upgrade = in.Upgrade; tunnelsHTTP(in.Upgrade) {
 		out.Upgrade = ""
+	}
+	if x.class != nil {
+		x.applyClass()
 	}
 	if x.gateway != nil {
 		x.modifyRequest(x.policy)
@@ -86,10 +87,7 @@ func (x *exchange) applyPolicy() {
 		h.Del("Authorization") // the password is not for the backend, unless the rule sets this header
 	}
 	for _, header := range policy.RequestHeaders {
-		h.Del(header.Name)
-		if value := header.Value.Expand(x.variable); value != "" { // as in nginx
-			h.Add(header.Name, value)
-		}
+		replace(h, header.Name, header.Value.Expand(x.variable))
 	}
 	if policy.Access == nil || policy.Access.External == nil {
 		return

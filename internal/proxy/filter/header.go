@@ -6,7 +6,7 @@ func setHeaders(x *exchange) {
 	if _, named := h.Lookup("Server"); !named {
 		h.Add("Server", "minato") // the conformance tests of the Ingress API want one
 	}
-	if x.rule != nil && x.rule.HSTS != "" && x.scheme == "https" {
+	if x.rule != nil && x.rule.HSTS != "" && x.secure {
 		h.Set("Strict-Transport-Security", x.rule.HSTS)
 	}
 	if x.share != nil && x.share.CORS != nil {

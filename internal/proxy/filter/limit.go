@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"net/http"
 	"net/netip"
 	"sync"
@@ -15,8 +16,16 @@ func limitRequests(x *exchange) bool {
 		return false
 	}
 	var ok bool
-	x.release, ok = x.chain.limiters.take(x.rule.Source.ObjectName, x.policy.Limits, x.addr, x.start)
-	return !ok && x.refuse(http.StatusServiceUnavailable, "This client has sent too many requests.")
+	if x.release, ok = x.chain.limiters.take(x.rule.Source.ObjectName, x.policy.Limits, x.addr, x.start); ok {
+		return false
+	}
+	status := http.StatusServiceUnavailable
+	if c := x.class; c != nil && x.chain.limiters.full(x.rule.Source.ObjectName, x.addr) {
+		status = cmp.Or(c.ConnectionsStatus, status)
+	} else if c != nil {
+		status = cmp.Or(c.RateStatus, status)
+	}
+	return x.refuse(status, "This client has sent too many requests.")
 }
 
 // limiters bound what each client may do with each Ingress. An Ingress that nobody has used for a while is forgotten.
@@ -43,10 +52,7 @@ func (l *limiters) take(i model.IngressName, limits *model.Limits, client netip.
 	if limits.Exempts(client) {
 		return func() {}, true
 	}
-	if client.Is6() { // a client has all addresses of its network
-		network, _ := client.Prefix(64)
-		client = network.Addr()
-	}
+	client = clientOf(client)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.all[i]
@@ -69,6 +75,22 @@ func (l *limiters) take(i model.IngressName, limits *model.Limits, client netip.
 			delete(c.running, client)
 		}
 	}, true
+}
+
+// clientOf returns the key for an address. An IPv6 client has all addresses of its network.
+func clientOf(a netip.Addr) netip.Addr {
+	if network, _ := a.Prefix(64); a.Is6() {
+		return network.Addr()
+	}
+	return a
+}
+
+// full reports whether a client has as many running requests as it may have.
+func (l *limiters) full(i model.IngressName, client netip.Addr) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.all[i]
+	return c != nil && c.limits.Connections > 0 && c.running[clientOf(client)] >= c.limits.Connections
 }
 
 func (l *limiters) add(i model.IngressName, limits *model.Limits, now time.Time) *limiter {

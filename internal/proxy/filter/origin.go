@@ -18,6 +18,7 @@ type origin struct {
 	scheme string     // http or https
 	host   string     // with the port, as the client has written it
 	port   string     // the port that the client has connected to
+	secure bool       // browsers may be told to insist on HTTPS
 }
 
 // identifyClient finds the origin of a request.
@@ -37,35 +38,47 @@ func identifyClient(x *exchange) bool {
 		x.believeForwarded()
 	}
 	x.addr = x.addr.WithZone("") // no range contains an address with a zone
+	x.secure = x.scheme == "https"
 	return false
 }
 
 // believeForwarded reads the headers X-Forwarded-For, -Proto, -Host and -Port. Anybody but a trusted proxy can write
 // anything there.
 func (x *exchange) believeForwarded() {
-	h := x.in.Header
-	// Each proxy adds the address of its client at the end. Whoever is not trusted can invent those before its own.
-	for hops := h.Join("X-Forwarded-For"); hops != "" && model.Within(x.chain.TrustedProxies, x.addr); {
-		comma := strings.LastIndexByte(hops, ',')
-		hop := strings.TrimSpace(hops[comma+1:])
-		if withPort, err := netip.ParseAddrPort(hop); err == nil { // some write the port too
-			hop = withPort.Addr().String()
-		}
-		addr, err := netip.ParseAddr(hop)
-		if err != nil {
-			break
-		}
-		x.addr, x.client, hops = addr.Unmap(), hop, hops[:max(comma, 0)]
-	}
-	switch strings.ToLower(h.Get("X-Forwarded-Proto")) {
+	x.believeAddresses("X-Forwarded-For", x.chain.TrustedProxies)
+	switch strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")) {
 	case "http":
 		x.scheme, x.port = "http", "80"
 	case "https":
 		x.scheme, x.port = "https", "443"
 	}
-	if port, err := strconv.ParseUint(h.Get("X-Forwarded-Port"), 10, 16); err == nil {
+	x.believeHostAndPort()
+}
+
+// believeAddresses finds the client in a header. Each proxy adds the address of its client at the end, and whoever is
+// not trusted can invent those before its own.
+func (x *exchange) believeAddresses(header string, trusted []netip.Prefix) {
+	for hops := x.in.Header.Join(header); model.Within(trusted, x.addr); {
+		hops = strings.TrimRight(hops, ", \t")
+		gap := strings.LastIndexAny(hops, ", \t")
+		hop := hops[gap+1:]
+		addr, err := netip.ParseAddr(hop)
+		if err != nil {
+			withPort, err := netip.ParseAddrPort(hop) // some write the port too
+			if err != nil {
+				return
+			}
+			addr = withPort.Addr()
+		}
+		x.addr, hops = addr.Unmap().WithZone(""), hops[:max(gap, 0)]
+		x.client = x.addr.String()
+	}
+}
+
+func (x *exchange) believeHostAndPort() {
+	if port, err := strconv.ParseUint(x.in.Header.Get("X-Forwarded-Port"), 10, 16); err == nil {
 		x.port = strconv.Itoa(int(port))
 	}
-	host, _, _ := strings.Cut(h.Get("X-Forwarded-Host"), ",")
+	host, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Host"), ",")
 	x.host = cmp.Or(strings.TrimSpace(host), x.host)
 }

@@ -23,7 +23,7 @@ func findRule(x *exchange) bool {
 		return x.refuse(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
 	}
 	if x.rule = found.Rule; x.rule == nil {
-		x.class = x.routes.Plan.Port(q.Port).Controller
+		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
 		return x.refuse(http.StatusNotFound, "No Ingress has a rule for this host and path.")
 	}
 	return x.follow(found)
@@ -31,7 +31,8 @@ func findRule(x *exchange) bool {
 
 // follow takes the policy of the rule that was found.
 func (x *exchange) follow(found table.Result) (answered bool) {
-	x.policy, x.class, x.onlyHTTPS = x.rule.Policy, x.rule.Controller, found.RedirectsToHTTPS()
+	x.policy, x.onlyHTTPS = x.rule.Policy, found.RedirectsToHTTPS()
+	x.enterClass(x.rule.Controller)
 	return x.rule.Closed() &&
 		x.refuse(http.StatusServiceUnavailable, "This address asks for a protection that is not available here.")
 }

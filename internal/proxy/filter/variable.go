@@ -10,6 +10,9 @@ import (
 	"minato/internal/route/table"
 )
 
+// ruleVariables have no value for a request without a rule.
+var ruleVariables = []string{"namespace", "ingress_name", "location_path", "service_name", "service_port"}
+
 // value returns the value of a variable for the request, as nginx defines it.
 func (x *exchange) value(name string) string {
 	r, args := x.in, strings.TrimPrefix(x.in.Query, "?")
@@ -53,6 +56,11 @@ func (x *exchange) value(name string) string {
 	case "remote_user":
 		user, _, _ := r.Header.BasicAuth()
 		return user
+	}
+	if x.rule == nil && (len(name) == 1 || slices.Contains(ruleVariables, name)) {
+		return ""
+	}
+	switch name {
 	case "namespace":
 		return x.rule.Source.Namespace
 	case "ingress_name":

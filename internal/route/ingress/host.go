@@ -78,6 +78,7 @@ func (h *host) addRules(claims []*model.Ingress) {
 		h.addTLS(i)
 	}
 	h.addRoot(rules)
+	h.addClassDefault(rules)
 	h.addAppRoot(rules)
 	if !regex {
 		h.addSlashes(rules)

@@ -26,13 +26,17 @@ func bareRule(i *model.Ingress) *rule { return &rule{Rule: table.Rule{Source: Re
 func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 	r := bareRule(i)
 	r.Policy, r.AnswerProtects = &i.Policy, i.Policy.Answer != nil
-	if i.Adopted {
+	if c := i.Controller; c != nil {
+		r.HSTS = c.Headers.HSTS
+	} else if i.Adopted {
 		r.HSTS = hsts
 	}
 	if i.Policy.Answer == nil {
 		r.Backends = []table.Backend{{Pool: poolName(i, b, i.Policy.Upstream), Weight: 1, Source: r.Source}}
 		if d := i.Policy.DefaultBackend; d.Service != "" {
 			r.ErrorPool = poolName(i, d, model.Upstream{})
+		} else if len(i.Policy.Errors) > 0 && i.Controller != nil {
+			r.ErrorPool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}
 		}
 	}
 	protection := i.Protection

@@ -3,12 +3,14 @@ package kube
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"minato/internal/model"
 	"minato/internal/source"
 )
 
@@ -76,4 +78,23 @@ func readControllers(ctx context.Context, client kubernetes.Interface, b *source
 		b.Update(func(b *source.Batch) { b.ControllerMaps(q).Replace(q.Select(all)) })
 	}
 	return nil
+}
+
+// withClasses also follows the objects that the settings of classes name.
+func (r reference[P, O, T]) withClasses(named func(*model.Controller) []model.ObjectName) reference[P, O, T] {
+	others := r.named
+	r.named = func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
+		added, removed = others(last, next)
+		if slices.Equal(last.Controllers, next.Controllers) {
+			return added, removed
+		}
+		for _, c := range next.Controllers {
+			added = append(added, named(c)...)
+		}
+		for _, c := range last.Controllers {
+			removed = append(removed, named(c)...)
+		}
+		return added, removed
+	}
+	return r
 }

@@ -133,10 +133,13 @@ func (w *watcher) run(ctx context.Context, b *source.Builder) error {
 		secrets := func(ns string) lister[*corev1.SecretList] { return core.Secrets(ns) }
 		var byDefault []model.ObjectName
 		b.Update(func(b *source.Batch) { byDefault = b.Policy.DefaultSecret() })
-		running.Go(func() { followReferences(ctx, w, b, certificates, secrets, byDefault...) })
+		running.Go(func() {
+			followReferences(ctx, w, b, certificates.withClasses(source.ClassSecrets), secrets, byDefault...)
+		})
 		running.Go(func() { followReferences(ctx, w, b, passwords, secrets) })
 		running.Go(func() {
-			followReferences(ctx, w, b, headers, func(ns string) lister[*corev1.ConfigMapList] { return core.ConfigMaps(ns) })
+			followReferences(ctx, w, b, headers.withClasses(source.ClassMaps),
+				func(ns string) lister[*corev1.ConfigMapList] { return core.ConfigMaps(ns) })
 		})
 	}
 	if w.needCAs {

@@ -3,6 +3,7 @@ package nginx
 import (
 	"fmt"
 	"maps"
+	"net/http"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -22,9 +23,14 @@ type Global struct {
 	Closed struct {
 		All                                []string
 		Allow, Deny, External, ModSecurity []string // for the Ingresses that do not override this part
+		Lists                              []string // for the Ingresses with any list of addresses
 	}
 
+	// Foreign says that the class may have belonged to another program than ingress-nginx.
+	Foreign bool
+
 	data      map[string]string // of the ConfigMap
+	named     NamedMaps         // only while it is read
 	inherited map[string]string // values for the annotations that an Ingress lacks
 }
 
@@ -34,7 +40,11 @@ type Installation struct {
 	ConfigMap model.ObjectName // zero: it had none
 	Data      map[string]string
 	Flags     []string
+	Named     NamedMaps // nil: no other ConfigMap is known
 }
+
+// NamedMaps returns the data of a ConfigMap, or why it has none. refused says that it may exist all the same.
+type NamedMaps func(model.ObjectName) (data map[string]string, problem string, refused bool)
 
 // ReadConfigMap reads a ConfigMap whose class is not known yet.
 func ReadConfigMap(name model.ObjectName, data map[string]string) *Global {
@@ -42,11 +52,11 @@ func ReadConfigMap(name model.ObjectName, data map[string]string) *Global {
 }
 
 // For returns the settings for a class with this ConfigMap. defaults has values for the keys that it lacks.
-func (g *Global) For(class string, flags []string, defaults map[string]string) *Global {
+func (g *Global) For(class string, flags []string, defaults map[string]string, named NamedMaps) *Global {
 	data := map[string]string{}
 	maps.Copy(data, defaults)
 	maps.Copy(data, g.data)
-	out := ReadInstallation(Installation{Class: class, ConfigMap: g.ConfigMap, Data: data, Flags: flags})
+	out := ReadInstallation(Installation{Class: class, ConfigMap: g.ConfigMap, Data: data, Flags: flags, Named: named})
 	if g.data == nil { // a stand-in is closed without a key
 		out.Closed.All = append(out.Closed.All, g.Closed.All...)
 	}
@@ -82,8 +92,10 @@ func ReadInstallation(in Installation) *Global {
 	for key := range strings.FieldsSeq(inheritedKeys) {
 		g.inherited[key] = keys.written(key)
 	}
+	g.named = in.Named
 	g.readFlags(in.Flags)
 	g.readKeys(keys)
+	g.named = nil
 	g.Problems, g.Hints = append(g.Problems, keys.Problems...), append(g.Hints, keys.Hints...)
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		value := strings.TrimSpace(data[key])
@@ -93,15 +105,11 @@ func ReadInstallation(in Installation) *Global {
 		case key == "no-tls-redirect-locations":
 			g.NoRedirect = locations(data[key])
 		case len(elements(value)) == 0:
-		case key == "use-forwarded-headers", key == "use-proxy-protocol", key == "enable-real-ip":
-			if on {
-				g.Forwarding = append(g.Forwarding, key)
-			}
 		case key == "enable-modsecurity" && !on:
 		case g.protect(key, value):
 			g.Protecting = append(g.Protecting, key)
 		case !strings.HasPrefix(key, "global-auth-") && !keys.Read[Prefix+key]:
-			g.Ignored = append(g.Ignored, key)
+			g.ignore(key, value)
 		}
 	}
 	g.readAuth(data)
@@ -112,6 +120,53 @@ func ReadInstallation(in Installation) *Global {
 func (g *Global) readKeys(keys *reader) {
 	g.StreamSettings = keys.streamSettings()
 	g.readConnections(keys)
+	g.readEdge(keys)
+	g.readHeaders(keys)
+	g.RateStatus, g.ConnectionsStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")
+}
+
+// status reads the status for requests beyond a limit.
+func (r *reader) status(name string) int {
+	status := r.number(name, 599, http.StatusServiceUnavailable)
+	if status < http.StatusBadRequest {
+		r.problem(name, "write a status from 400 to 599")
+		return http.StatusServiceUnavailable
+	}
+	return status
+}
+
+// namedMap returns the data of a ConfigMap that a key or a flag names. If there is none, that is a problem of the class.
+func (g *Global) namedMap(by string, name model.ObjectName) (data map[string]string, refused bool) {
+	if name == (model.ObjectName{}) {
+		return nil, false
+	}
+	if g.Maps = append(g.Maps, name); g.named == nil {
+		return nil, false
+	}
+	data, problem, refused := g.named(name)
+	if problem != "" {
+		g.Problems = append(g.Problems, fmt.Sprintf("%s has no effect, because ConfigMap %s cannot be used: %s", by, name,
+			problem))
+		if !refused { // ingress-nginx goes on without it too
+			g.Hints = append(g.Hints, g.Problems[len(g.Problems)-1])
+		}
+	}
+	return data, refused
+}
+
+// unsupportedKeys change something for requests in ingress-nginx, unless they are off. Keys that are read are not
+// looked up here.
+const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelemetry limit-conn-zone-variable " +
+	"main-snippet stream-snippet retry-non-idempotent use-geoip2 enable-syslog enable-ocsp"
+
+// ignore records a key that nobody has read.
+func (g *Global) ignore(key, value string) {
+	if on, err := strconv.ParseBool(value); !listed(unsupportedKeys, key) || err == nil && !on {
+		g.Ignored = append(g.Ignored, key)
+		return
+	}
+	g.Problems = append(g.Problems, fmt.Sprintf("key %s of %s has no effect, because minato does not support it", key,
+		g.title()))
 }
 
 // elements divides a list as ingress-nginx does in its ConfigMap, where empty parts do no harm.
@@ -232,6 +287,9 @@ func (g *Global) Inherit(own *model.Access, o model.Overrides) (access *model.Ac
 	}
 	if len(g.Block) > 0 {
 		a.Deny = slices.Concat(a.Deny, g.Block)
+	}
+	if len(a.Allow)+len(a.Deny) > 0 {
+		closed = append(closed, g.Closed.Lists...)
 	}
 	if a.External == nil && !o.NoGlobalAuth {
 		a.External, closed = g.External, append(closed, g.Closed.External...)

@@ -88,10 +88,8 @@ func (g *Global) readFlags(args []string) {
 			f.ControllerClass = value
 		case name == "watch-namespace":
 			f.Namespace = value
-		case name == "annotations-prefix":
-			if f.AnnotationsPrefix = value + "/"; f.AnnotationsPrefix == Prefix || value == "" {
-				f.AnnotationsPrefix = ""
-			}
+		case name == "annotations-prefix" && value != "":
+			f.AnnotationsPrefix = value + "/"
 		case name == "watch-namespace-selector" && value != "":
 			g.Closed.All = append(g.Closed.All, "--"+name+" (minato does not read the labels of namespaces)")
 		case ProcessFlag(name), value == "", name == "update-status" && value == "true":

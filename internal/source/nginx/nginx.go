@@ -17,6 +17,7 @@
 package nginx
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -106,10 +107,15 @@ func (r *reader) written(name string) string {
 	if given {
 		r.Read[Prefix+name] = true
 	}
-	if value == "" && r.class != nil {
-		return r.class.inherited[name]
+	return cmp.Or(value, r.inherited(name))
+}
+
+// inherited returns the default of the class for an annotation; empty if there is none.
+func (r *reader) inherited(name string) string {
+	if r.class == nil {
+		return ""
 	}
-	return value
+	return r.class.inherited[name]
 }
 
 // satisfied marks annotations that need nothing, because minato always does what they ask for.
@@ -157,6 +163,9 @@ func (r *reader) flagOr(name string, otherwise bool) bool {
 	on, err := strconv.ParseBool(s)
 	if err != nil {
 		r.hint(name, `write "true" or "false"`)
+		if on, err = strconv.ParseBool(r.inherited(name)); err == nil {
+			return on
+		}
 		return otherwise
 	}
 	return on
@@ -175,6 +184,9 @@ func (r *reader) number(name string, most, otherwise int) int {
 	}
 	if err != nil || n < 0 || n > most {
 		report(name, "write a whole number from 0 to %d", most)
+		if n, err = strconv.Atoi(r.inherited(name)); err == nil && n >= 0 && n <= most {
+			return n
+		}
 		return otherwise
 	}
 	return n

@@ -1,6 +1,7 @@
 package nginx
 
 import (
+	"math"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -155,7 +156,9 @@ func (r *reader) headers() {
 	if host := r.variables("upstream-vhost"); len(host) > 0 {
 		r.Policy.Host = host
 	}
-	if prefix := r.variables("x-forwarded-prefix"); len(prefix) > 0 {
+	if prefix := r.variables("x-forwarded-prefix"); len(prefix) > 0 && r.class != nil && r.text("rewrite-target") == "" {
+		r.hint("x-forwarded-prefix", "it has no effect without rewrite-target")
+	} else if len(prefix) > 0 {
 		r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, model.Header{Name: "X-Forwarded-Prefix", Value: prefix})
 	}
 	if m := r.text("custom-headers"); m != "" {
@@ -211,8 +214,8 @@ func (r *reader) errors() {
 	var statuses []int
 	for _, s := range r.list("custom-http-errors") {
 		status, err := strconv.Atoi(s)
-		if err != nil || status < http.StatusBadRequest || status > 599 {
-			r.problem("custom-http-errors", "write statuses from 400 to 599, such as 404,503")
+		if err != nil || status < http.StatusMultipleChoices || status > 599 {
+			r.problem("custom-http-errors", "write statuses from 300 to 599, such as 404,503")
 			statuses = nil
 			break
 		}
@@ -227,6 +230,11 @@ func (r *reader) errors() {
 		r.problem("default-backend", "write the name of a Service")
 	case service != "":
 		r.Policy.DefaultBackend.Service, r.Policy.Errors = service, statuses
+	case r.class != nil:
+		if r.Policy.Errors = statuses; len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
+			r.hint("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
+				"Service in default-backend, or with --take-over-flag=--default-backend-service=NAMESPACE/NAME")
+		}
 	case len(statuses) > 0:
 		r.problem("custom-http-errors", "it has no effect, because there is no default backend for all Ingresses; "+
 			"name a Service for errors in default-backend")
@@ -267,7 +275,7 @@ func (r *reader) canary() {
 		HeaderPattern: r.text("canary-by-header-pattern"), Cookie: r.text("canary-by-cookie"),
 		Total: max(100, r.number("canary-weight-total", 1<<30, 100)),
 	}
-	c.Weight = r.number("canary-weight", c.Total, 0)
+	c.Weight = min(r.number("canary-weight", math.MaxInt32, 0), c.Total)
 	if !r.flag("canary") {
 		return
 	}

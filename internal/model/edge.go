@@ -1,0 +1,27 @@
+package model
+
+import "net/netip"
+
+// Edge says what a class believes of the proxies in front of it, and which headers of clients it passes on.
+type Edge struct {
+	// Trusted are the proxies that may say who the client is, by the PROXY protocol or by ForHeader.
+	Trusted       []netip.Prefix
+	ProxyProtocol bool
+	RealIP        bool // ForHeader names the client
+	// Forwarded says that X-Forwarded-Proto, -Host and -Port are believed. As in ingress-nginx, anybody may send them.
+	Forwarded             bool
+	ForHeader, HostHeader string // in place of X-Forwarded-For and X-Forwarded-Host
+	FullFor               bool   // backends get all addresses in X-Forwarded-For, and not only that of the client
+
+	Underscores, Dots bool // names of headers may have them
+	OriginalURI       bool // backends get X-Original-URI
+	NoRequestID       bool // backends get X-Request-ID only from the client
+}
+
+// ClassHeaders are the changes of headers for all requests of a class.
+type ClassHeaders struct {
+	HSTS              string   // the value of Strict-Transport-Security; empty: it is not sent
+	Request, Response []Header // for backends, and for clients
+	Hidden            []string // of the responses of backends
+	HideServer        bool     // the header Server of backends
+}

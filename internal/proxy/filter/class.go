@@ -1,0 +1,116 @@
+package filter
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/proxy/message"
+)
+
+// This file applies the settings of a class that was taken over.
+
+// enterClass sets the class of a request, which may be nil, and believes the headers that its ConfigMap names. If
+// minato has been told which proxies to trust, that decides instead.
+func (x *exchange) enterClass(c *model.Controller) {
+	if x.class = c; c == nil || len(x.chain.TrustedProxies) > 0 {
+		return
+	}
+	if c.Edge.RealIP {
+		x.believeAddresses(c.Edge.ForHeader, c.Edge.Trusted)
+	}
+	if c.Edge.Forwarded {
+		// Of a list, the first one is that of the client. Some proxies write "wss" for WebSockets.
+		scheme, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Proto"), ",")
+		if scheme = strings.ToLower(scheme); scheme == "http" || scheme == "https" || scheme == "ws" || scheme == "wss" {
+			x.scheme = scheme
+		}
+		x.believeHostAndPort()
+	}
+}
+
+// forwardedFor returns the header X-Forwarded-For for other servers.
+func (x *exchange) forwardedFor() string {
+	if x.class == nil || !x.class.Edge.FullFor {
+		return x.client
+	}
+	return strings.TrimPrefix(x.in.Header.Join("X-Forwarded-For")+", "+x.in.Conn.PeerText, ", ")
+}
+
+// withholds reports whether no server gets a client's header. Gateways and some classes let names with "_" or "." pass,
+// unless a backend could take them for a header that the proxy sets.
+func (x *exchange) withholds(name string) bool {
+	if !unforwarded(name) {
+		return false
+	}
+	allowed := x.gateway != nil ||
+		x.class != nil && (x.class.Edge.Dots || x.class.Edge.Underscores && !strings.Contains(name, "."))
+	return !allowed || x.aliasesOwn(name) || x.class != nil && x.aliasesTrusted(name)
+}
+
+// aliasesTrusted reports whether a backend could take a header for one from the class, from the server of auth-url, or
+// about a client certificate.
+func (x *exchange) aliasesTrusted(name string) bool {
+	alias := strings.ToLower(dashes.Replace(name))
+	same := func(other string) bool { return strings.EqualFold(dashes.Replace(other), alias) }
+	if a := x.policy.Access; a != nil && a.External != nil && slices.ContainsFunc(a.External.Headers, same) {
+		return true
+	}
+	return strings.HasPrefix(alias, "ssl-client-") || strings.HasPrefix(alias, "x-original-") ||
+		slices.ContainsFunc(x.class.Headers.Request, func(h model.Header) bool { return same(h.Name) })
+}
+
+// applyClass changes the request for the backend, before the rule does.
+func (x *exchange) applyClass() {
+	edge, in, h := &x.class.Edge, x.in.Header, &x.out.Header
+	if edge.Forwarded && len(x.chain.TrustedProxies) == 0 {
+		x.out.Host = cmp.Or(x.host, x.out.Host)
+	}
+	if edge.ForHeader != "" {
+		replace(h, "X-Original-Forwarded-For", in.Join(edge.ForHeader))
+		replace(h, "X-Original-Forwarded-Host", in.Join(edge.HostHeader))
+	}
+	if edge.NoRequestID {
+		replace(h, "X-Request-ID", in.Get("X-Request-ID"))
+	}
+	if edge.OriginalURI {
+		h.Set("X-Original-URI", x.uri())
+	}
+	for _, header := range x.class.Headers.Request {
+		if value := header.Value.Expand(x.variable); header.Name == "Host" {
+			x.out.Host = cmp.Or(value, x.out.Host)
+		} else {
+			replace(h, header.Name, value)
+		}
+	}
+}
+
+// replace sets a header. As in nginx, an empty value removes it.
+func replace(h *message.Header, name, value string) {
+	if h.Del(name); value != "" {
+		h.Add(name, value)
+	}
+}
+
+// setClassHeaders changes the headers of a response, before the rule does.
+func setClassHeaders(x *exchange) {
+	if x.class == nil {
+		return
+	}
+	all, h := &x.class.Headers, &x.response.Header
+	if x.source == fromBackend {
+		for _, name := range all.Hidden {
+			h.Del(name)
+		}
+		if all.HideServer {
+			h.Del("Server")
+		}
+	}
+	for _, header := range all.Response {
+		replace(h, header.Name, header.Value.Expand(x.variable))
+	}
+	if x.rule == nil && x.secure && all.HSTS != "" {
+		h.Set("Strict-Transport-Security", all.HSTS)
+	}
+}

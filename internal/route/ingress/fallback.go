@@ -1,0 +1,21 @@
+package ingress
+
+import (
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// addClassDefault gives the paths without a rule to the default backend of the class. As in ingress-nginx, they have
+// the annotations of the host's oldest Ingress.
+func (h *host) addClassDefault(rules []claimedRule) {
+	if len(rules) == 0 || h.byDefault != nil || rules[0].To != "" {
+		return
+	}
+	i := rules[0].ingress
+	if i.Controller == nil || i.Controller.Flags.DefaultBackend.Name == "" || i.Policy.Answer != nil {
+		return
+	}
+	h.byDefault = newRule(i, model.IngressBackend{}, h.name)
+	h.byDefault.Default = true
+	h.byDefault.Backends[0].Pool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}
+}

@@ -1,0 +1,136 @@
+package source
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/source/nginx"
+)
+
+// This file makes the settings of a class that is taken over, and says which Ingresses belong to it.
+
+// settingsOf joins the ConfigMap of a class, which may be nil, with its flags and with the objects that both name.
+func (w *world) settingsOf(class string, configMap *nginx.Global) *nginx.Global {
+	flags := w.Policy.FlagsOf(class)
+	g := cmp.Or(configMap, new(nginx.Global)).For(class, flags, w.Policy.DefaultsOf(class), w.namedMap)
+	controller := ""
+	if c := w.IngressClasses.known[model.ObjectName{Name: class}]; c != nil {
+		controller = c.controller
+	}
+	g.Foreign = isOtherController(cmp.Or(controller, class)) ||
+		configMap == nil && len(flags) == 0 && !strings.Contains(cmp.Or(controller, class), "nginx")
+	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !w.Policy.AdoptAll {
+		s := w.secret(name)
+		if g.DefaultCertificate = s.Certificate; s.Certificate == nil {
+			g.Problems = append(g.Problems, unusableDefault(s))
+		}
+	}
+	w.Policy.placeController(&g.Controller)
+	return g
+}
+
+// namedMap is a nginx.NamedMaps.
+func (w *world) namedMap(name model.ObjectName) (data map[string]string, problem string, refused bool) {
+	switch m := w.Headers.known[name]; {
+	case m == nil && !impossible(name) && !w.Headers.read(name):
+		return nil, "", false // no request is served before it is read
+	case m == nil:
+		return nil, NoHeaders(name, nil).problem, false
+	case m.missing:
+		return nil, m.problem, m.refused
+	default:
+		return m.data, "", false
+	}
+}
+
+// ClassMaps returns the ConfigMaps that the settings of a class name.
+func ClassMaps(c *model.Controller) []model.ObjectName {
+	return slices.DeleteFunc(slices.Clone(c.Maps), impossible)
+}
+
+// ClassSecrets returns the Secrets that the settings of a class name.
+func ClassSecrets(c *model.Controller) []model.ObjectName {
+	return slices.DeleteFunc([]model.ObjectName{c.Flags.DefaultCertificate}, impossible)
+}
+
+// forgetSettings drops the settings that name a changed object, and reports whether there were any.
+func (c *controllers) forgetSettings(classes, configMaps, secrets func(model.ObjectName) bool) (forgot bool) {
+	for class, known := range c.byClass {
+		if s := known.settings; classes(model.ObjectName{Name: class}) || slices.ContainsFunc(s.Maps, configMaps) ||
+			secrets(s.Flags.DefaultCertificate) {
+			known.settings, forgot = nil, true
+			c.byClass[class] = known
+		}
+	}
+	return forgot
+}
+
+// takenOver returns the settings of the classes that are taken over, once they are known.
+func (w *world) takenOver() (all []*model.Controller) {
+	for _, class := range w.Policy.TakenOver() {
+		if own := w.IngressClasses.known[model.ObjectName{Name: class}]; own != nil && own.Served {
+			continue
+		}
+		if c := w.controllerOf(class); c.settings != nil {
+			all = append(all, &c.settings.Controller)
+		}
+	}
+	return all
+}
+
+// classesRead reports whether everything has been read that the classes name.
+func (w *world) classesRead() bool {
+	return !slices.ContainsFunc(w.takenOver(), func(c *model.Controller) bool {
+		return slices.ContainsFunc(ClassMaps(c), func(n model.ObjectName) bool { return !w.Headers.read(n) }) ||
+			slices.ContainsFunc(ClassSecrets(c), func(n model.ObjectName) bool { return !w.NamedSecrets.read(n) })
+	})
+}
+
+// defaultClass returns the class that serves the Ingresses without one; empty if none does.
+func (w *world) defaultClass() string {
+	for _, c := range w.takenOver() {
+		if c.Flags.WithoutClass {
+			return c.Class
+		}
+	}
+	return ""
+}
+
+// leftOut says why the controller of an Ingress has not served it; empty if it has.
+func leftOut(i *model.Ingress) string {
+	const text = "minato does not serve this Ingress, because ingress-nginx does not with its flag "
+	switch c := i.Controller; {
+	case c == nil:
+	case c.Flags.Namespace != "" && c.Flags.Namespace != i.Name.Namespace:
+		return text + "--watch-namespace=" + c.Flags.Namespace
+	case c.Flags.NoCatchAll && i.Default != nil:
+		return text + "--disable-catch-all; remove spec.defaultBackend"
+	}
+	return ""
+}
+
+// withUsualPrefix returns the annotations as a controller with another prefix reads them. It ignores the usual one.
+func withUsualPrefix(all map[string]string, class *nginx.Global) map[string]string {
+	if class == nil || class.Flags.AnnotationsPrefix == "" || class.Flags.AnnotationsPrefix == nginx.Prefix {
+		return all
+	}
+	out := maps.Clone(all)
+	maps.DeleteFunc(out, func(key, _ string) bool { return strings.HasPrefix(key, nginx.Prefix) })
+	for key, value := range all {
+		if name, ok := strings.CutPrefix(key, class.Flags.AnnotationsPrefix); ok {
+			delete(out, key)
+			out[nginx.Prefix+name] = value
+		}
+	}
+	return out
+}
+
+// unusableDefault says that the Secret with a default certificate has none.
+func unusableDefault(s *SecretObject) string {
+	return fmt.Sprintf("Secret %s, which --default-ssl-certificate names, cannot be used (%s), so clients get a "+
+		"certificate that they do not trust", s.Name, s.Problem)
+}

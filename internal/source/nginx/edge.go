@@ -1,0 +1,111 @@
+package nginx
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+)
+
+// readEdge reads what the class believes of the proxies in front of it.
+func (g *Global) readEdge(keys *reader) {
+	forwarding := func(key string) bool {
+		on := keys.flag(key)
+		if on {
+			g.Forwarding = append(g.Forwarding, key)
+		}
+		return on
+	}
+	realIP, forwarded := forwarding("enable-real-ip"), forwarding("use-forwarded-headers")
+	proxyProtocol := forwarding("use-proxy-protocol")
+	g.Edge = model.Edge{
+		Trusted: []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, ProxyProtocol: proxyProtocol,
+		RealIP: forwarded || realIP && !proxyProtocol, Forwarded: forwarded,
+		ForHeader:   keys.headerName("forwarded-for-header", "X-Forwarded-For"),
+		HostHeader:  keys.headerName("forwarded-host-header", "X-Forwarded-Host"),
+		FullFor:     keys.flag("compute-full-forwarded-for") && forwarded,
+		OriginalURI: keys.flag("proxy-add-original-uri-header"), NoRequestID: !keys.flagOr("generate-request-id", true),
+		Dots: !keys.flagOr("ignore-invalid-headers", true),
+	}
+	g.Edge.Underscores = keys.flag("enable-underscores-in-headers") || g.Edge.Dots
+	const key = "proxy-real-ip-cidr"
+	if _, set := g.data[key]; !set {
+		return
+	}
+	g.Edge.Trusted = nil
+	if list := elements(keys.text(key)); len(list) > 0 {
+		var err error
+		if g.Edge.Trusted, err = ParseRanges(strings.Join(list, ",")); err != nil && len(g.Forwarding) > 0 {
+			// The lists of addresses would see the proxy in front, which they may allow.
+			g.Closed.Lists = []string{fmt.Sprintf("%s (%v)", key, err)}
+			keys.problem(key, "no proxy in front is trusted, because %v", err)
+		}
+	}
+}
+
+// headerName reads the name of a header.
+func (r *reader) headerName(name, otherwise string) string {
+	value := cmp.Or(r.text(name), otherwise)
+	if !headerName.MatchString(value) {
+		r.problem(name, "write the name of a header")
+		return otherwise
+	}
+	return value
+}
+
+// readHeaders reads the changes of headers for all requests.
+func (g *Global) readHeaders(keys *reader) {
+	h := &g.Headers
+	h.HSTS = fmt.Sprint("max-age=", keys.number("hsts-max-age", 1<<31-1, 365*24*3600))
+	if keys.flagOr("hsts-include-subdomains", true) {
+		h.HSTS += "; includeSubDomains"
+	}
+	if keys.flag("hsts-preload") {
+		h.HSTS += "; preload"
+	}
+	if !keys.flagOr("hsts", true) {
+		h.HSTS = ""
+	}
+	h.Hidden = elements(keys.text("hide-headers"))
+	// Without server-tokens, ingress-nginx removes the header that allow-backend-server-header has let through.
+	allowed, tokens := keys.flag("allow-backend-server-header"), keys.flag("server-tokens")
+	h.HideServer = !allowed || !tokens
+	h.Response, _ = g.headerMap(keys, "add-headers")
+	var refused bool
+	if h.Request, refused = g.headerMap(keys, "proxy-set-headers"); refused { // backends may trust these headers
+		g.Closed.All = append(g.Closed.All, "proxy-set-headers (minato may not read its ConfigMap)")
+	}
+}
+
+// headerMap reads the ConfigMap with headers that a key names. A header whose value cannot be read gets none, so that a
+// client cannot set it instead.
+func (g *Global) headerMap(keys *reader, key string) (all []model.Header, refused bool) {
+	name, err := model.ParseObjectName(keys.text(key))
+	if err != nil {
+		keys.hint(key, "write the namespace and the name of a ConfigMap, as in default/headers")
+	}
+	data, refused := g.namedMap("key "+key, name)
+	for _, header := range slices.Sorted(maps.Keys(data)) {
+		text := strings.TrimSpace(data[header])
+		value, err := keys.parse(text)
+		switch {
+		case strings.EqualFold(header, "Connection"), strings.EqualFold(header, "Upgrade"): // WebSockets need no setting
+			continue
+		case !headerName.MatchString(header), connectionHeaders.MatchString(header):
+			keys.problem(key, "minato cannot set header %q", header)
+			continue
+		case err != nil:
+			keys.problem(key, "header %s is removed, because %v", header, err)
+		case text != "" && !headerValue.MatchString(text):
+			value = nil
+			keys.problem(key, "header %s is removed, because its value is not one line of ASCII", header)
+		}
+		all = append(all, model.Header{Name: http.CanonicalHeaderKey(header), Value: value})
+	}
+	return all, refused
+}
