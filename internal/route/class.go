@@ -45,7 +45,9 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 		class = f.soleController(s)
 	}
 	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() {
+		old := f.fallback()
 		f.table = f.ingresses.AddPorts(f.table, s.DefaultCertificate, class)
+		hosts = append(hosts, ingress.HostChange{Old: old, New: f.fallback()})
 	}
 	return f, hosts
 }
@@ -62,6 +64,14 @@ func (f front) soleController(s *model.Snapshot) *model.Controller {
 }
 
 func (f front) controller() *model.Controller { return f.table.Port(ingress.HTTPPort).Controller }
+
+// fallback returns a host with the rule for all other requests, so that its pool is counted; nil if there is none.
+func (f front) fallback() *table.Host {
+	if r := f.table.Port(ingress.HTTPPort).Fallback; r != nil {
+		return &table.Host{Rules: table.NewRules(r)}
+	}
+	return nil
+}
 
 // followIngresses brings the changes of Ingresses and of their classes since last into p.
 func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts []ingress.HostChange) {

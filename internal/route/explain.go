@@ -38,6 +38,9 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	e.Others = otherHosts(p.Hosts(), host, h)
 	if h == nil {
 		e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", host)
+		if r := port.Fallback; r != nil {
+			e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s", r.Pool(), host)
+		}
 		e.Advice = ingress.Unserved(p.snapshot, host)
 		return e
 	}

@@ -174,8 +174,12 @@ func (w *world) joinController(i *model.Ingress) {
 	var closed []string
 	i.Controller = &c.settings.Controller
 	if i.Policy.Access, closed = c.settings.Inherit(i.Policy.Access, i.Overrides); len(closed) > 0 {
-		i.Protection.Controller = []string{fmt.Sprintf("minato cannot give the protection that these keys of ConfigMap %s "+
-			"ask for: %s; remove them if everybody may have access", c.settings.ConfigMap, strings.Join(closed, ", "))}
+		where := "its class"
+		if c.global != nil {
+			where = "ConfigMap " + c.global.ConfigMap.String()
+		}
+		i.Protection.Controller = []string{fmt.Sprintf("minato cannot give the protection that these keys of %s "+
+			"ask for: %s; remove them if everybody may have access", where, strings.Join(closed, ", "))}
 	}
 	if w.Policy.TrustsProxies { // minato's own flags decide
 		return

@@ -23,6 +23,9 @@ func (x *exchange) fail(err error) bool {
 		return x.drop(0) // nobody is there to read an answer
 	case x.failure != 0:
 		return x.refuse(x.failure, "The backend has failed, and so has the default backend.")
+	case errors.Is(err, upstream.ErrNoBackend) && x.class != nil && x.rule.Default &&
+		x.rule.Pool().Service == x.class.Flags.DefaultBackend:
+		return x.refuse(http.StatusNotFound, noRule)
 	case errors.Is(err, upstream.ErrNoBackend):
 		return x.refuse(http.StatusServiceUnavailable, "The Service behind this address has no backend that is ready.")
 	case timeout != nil && timeout.Timeout():

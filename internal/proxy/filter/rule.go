@@ -10,6 +10,8 @@ import (
 	"minato/internal/route/table"
 )
 
+const noRule = "No Ingress has a rule for this host and path."
+
 // findRule looks the request up in the route table.
 func findRule(x *exchange) bool {
 	if x.gateway != nil {
@@ -24,7 +26,7 @@ func findRule(x *exchange) bool {
 	}
 	if x.rule = found.Rule; x.rule == nil {
 		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
-		return x.refuse(http.StatusNotFound, "No Ingress has a rule for this host and path.")
+		return x.refuse(http.StatusNotFound, noRule)
 	}
 	return x.follow(found)
 }

@@ -19,3 +19,13 @@ func (h *host) addClassDefault(rules []claimedRule) {
 	h.byDefault.Default = true
 	h.byDefault.Backends[0].Pool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}
 }
+
+// classFallback returns the rule that gives all other requests to the default backend of a class; nil if it has none.
+func classFallback(c *model.Controller) *table.Rule {
+	if c == nil || c.Flags.DefaultBackend.Name == "" {
+		return nil
+	}
+	return &table.Rule{Default: true, Controller: c, Blocks: c.Blocks, HSTS: c.Headers.HSTS,
+		Policy:   &model.RoutePolicy{HTTPS: model.RedirectNever},
+		Backends: []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}}}
+}

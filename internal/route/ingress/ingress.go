@@ -14,6 +14,7 @@
 //	rule.go         compiles one path
 //	order.go        the order in which rules are tried
 //	server.go       the annotations that count for all Ingresses of a host
+//	fallback.go     the default backend of a class
 //	alias.go        the other names of a host
 //	canary.go       lets an Ingress share the requests of another one
 //	owner.go        the namespace that has a host
@@ -164,8 +165,9 @@ func (c *Compiled) Hosts() table.Hosts[*table.Host] { return c.hosts }
 func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate, class *model.Controller) table.Table {
 	var listeners table.Hosts[*table.Listener]
 	listeners = listeners.With(table.Pattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
-	return t.With(&table.Port{Number: HTTPPort, Listeners: listeners, Controller: class}).
-		With(&table.Port{Number: HTTPSPort, Listeners: listeners, Controller: class, TLS: true,
+	fallback := classFallback(class)
+	return t.With(&table.Port{Number: HTTPPort, Listeners: listeners, Controller: class, Fallback: fallback}).
+		With(&table.Port{Number: HTTPSPort, Listeners: listeners, Controller: class, Fallback: fallback, TLS: true,
 			HasPassthrough: c.passthroughs > 0})
 }
 

@@ -61,6 +61,9 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 		}
 		found = stricter
 	}
+	if found.Rule == nil {
+		found.Rule = p.Fallback
+	}
 	if found.Rule != nil && found.Rule.blocks(value) {
 		found.Rule = found.Rule.refusal(403, "Forbidden", "Requests from this client are not allowed.")
 	}

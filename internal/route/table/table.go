@@ -72,6 +72,7 @@ type Port struct {
 	// Controller has the settings for connections, and for requests without a rule. It is nil unless the port belongs to a
 	// class that was taken over.
 	Controller *model.Controller
+	Fallback   *Rule // for the requests that match no other one; nil: they get error 404
 	// HasPassthrough says that some host has a Passthrough, so the proxy must keep the start of each connection.
 	HasPassthrough bool
 }

@@ -97,7 +97,9 @@ func (g *Global) readFlags(args []string) {
 		default:
 			g.Problems = append(g.Problems, fmt.Sprintf("flag --%s of ingress-nginx has no effect", name))
 		}
-		if err != nil {
+		if err != nil && flag.Name == "disable-catch-all" {
+			g.Closed.All = append(g.Closed.All, "--"+flag.Name+" (write true or false)")
+		} else if err != nil {
 			g.Problems = append(g.Problems, fmt.Sprintf("flag --%s of ingress-nginx has no effect: %v", flag.Name, err))
 		}
 	}
