@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
@@ -12,8 +13,14 @@ import (
 
 // redirectRoot sends requests for "/" to the application's root.
 func redirectRoot(x *exchange) bool {
-	return x.policy.AppRoot != "" && x.path.Match == "/" &&
-		x.redirect(http.StatusFound, x.scheme+"://"+x.host+x.policy.AppRoot)
+	if x.policy.AppRoot == "" || x.path.Match != "/" {
+		return false
+	}
+	scheme, host := x.scheme, x.host
+	if x.class != nil { // ingress-nginx does not ask a proxy in front here
+		scheme, host = x.value("scheme"), x.in.Host
+	}
+	return x.redirect(http.StatusFound, scheme+"://"+host+x.policy.AppRoot)
 }
 
 // closeSilently is nginx's status for closing the connection without an answer.
@@ -29,6 +36,8 @@ func giveAnswer(x *exchange) bool {
 		return false
 	case a.Status == closeSilently:
 		return x.drop(a.Status)
+	case a.TrimSlash:
+		return x.redirect(a.Status, strings.TrimSuffix(x.address(a.Location), "/"))
 	case len(a.Location) > 0:
 		return x.redirect(a.Status, x.address(a.Location))
 	}
@@ -69,8 +78,8 @@ func redirectToHTTPS(x *exchange) bool {
 		return false
 	}
 	host, _ := message.SplitHost(x.host)
-	if x.chain.Ports.HTTPS != route.UsualPorts.HTTPS {
+	if x.chain.Ports.HTTPS != route.UsualPorts.HTTPS || x.policy.Proxying.PortInRedirects {
 		host += ":" + x.chain.httpsPort
 	}
-	return x.redirect(http.StatusPermanentRedirect, "https://"+host+x.uri())
+	return x.redirect(x.class.RedirectCode(), "https://"+host+x.policy.Proxying.AfterRedirect(x.uri()))
 }

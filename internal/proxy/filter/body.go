@@ -24,7 +24,7 @@ func limitBody(x *exchange) bool {
 	return x.policy.MaxBody > 0 && x.in.Body.Length > x.policy.MaxBody && x.failBody(errTooLarge)
 }
 
-// takeBody reads a small body, and prepares any other for streaming.
+// takeBody reads a small body, and one that is to be buffered. It prepares any other for streaming.
 func takeBody(x *exchange) bool {
 	in := x.in.Body
 	if in.Stream == nil {
@@ -32,8 +32,10 @@ func takeBody(x *exchange) bool {
 	}
 	silence := max(x.chain.Silence, x.pool.Upstream.Read) // who may answer late may be asked slowly
 	if in.Length == message.Unknown || in.Length > smallBody {
-		x.upload = &upload{Stream: in.Stream, client: x.responder, silence: silence, limit: x.policy.MaxBody}
-		x.out.Body = message.Body{Length: in.Length, Stream: x.upload}
+		if x.buffers() {
+			return x.bufferBody(silence)
+		}
+		x.streamBody(in.Stream, silence)
 		return false
 	}
 	x.content = contents.Get().(*[smallBody + 1]byte)
@@ -56,6 +58,12 @@ func takeBody(x *exchange) bool {
 	return false
 }
 
+// streamBody lets the backend get the body while it arrives.
+func (x *exchange) streamBody(from message.Stream, silence time.Duration) {
+	x.upload = &upload{Stream: from, client: x.responder, silence: silence, limit: x.policy.MaxBody}
+	x.out.Body = message.Body{Length: x.in.Body.Length, Stream: x.upload}
+}
+
 // failBody answers a request whose body cannot be used.
 func (x *exchange) failBody(err error) bool {
 	switch {
@@ -72,8 +80,9 @@ func (x *exchange) failBody(err error) bool {
 // endBody returns when nothing reads the body any more, with the number of bytes that were read.
 func (x *exchange) endBody() (received int64) {
 	if x.upload != nil {
-		return x.upload.stop()
+		x.received = max(x.received, x.upload.stop())
 	}
+	x.spooled.Close()
 	if x.content != nil {
 		contents.Put(x.content)
 	}

@@ -123,8 +123,11 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, mark string) {
 	switch {
 	case m.WithoutBody:
 		c.send()
-	case x.upload == nil:
+	case out.Body.Stream == nil:
 		c.add(out.Body.Bytes, io.EOF)
+	case out.Body.Whole():
+		content, err := io.ReadAll(out.Body.Open())
+		c.add(content, cmp.Or(err, io.EOF))
 	default:
 		x.upload.copies = append(x.upload.copies, c)
 	}

@@ -85,6 +85,7 @@ func (x *call) send(ctx context.Context, req *message.Request, kept *backendConn
 	}
 	if err != nil && kept != nil && req.Repeatable() && !wire.Timeout(err) && ctx.Err() == nil {
 		x.release(false)
+		x.upload = nil
 		return x.send(ctx, req, nil)
 	}
 	return x.upload.explain(err)
@@ -111,6 +112,8 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 	}
 	if r.Upgrade != "" {
 		b = appendField(appendField(b, "Connection", "Upgrade"), "Upgrade", r.Upgrade)
+	} else if r.Last {
+		b = appendField(b, "Connection", "close")
 	}
 	switch m := r.Method; {
 	case r.Body.Length == message.Unknown:

@@ -97,7 +97,7 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 	if length == message.Unknown && announcesFraming(res.Header) { // the client may get the body in chunks
 		res.Header.Del("Trailer")
 	}
-	x.reusable = persists(protocol, res.Header) && !(chunked && length >= 0)
+	x.reusable = !req.Last && persists(protocol, res.Header) && !(chunked && length >= 0)
 	if chunked {
 		length = message.Unknown
 	}

@@ -22,7 +22,7 @@ type upload struct {
 }
 
 func startUpload(c *backendConn, b message.Body) *upload {
-	u := &upload{Stream: b.Stream, resume: sync.OnceFunc(c.socket.Resume), done: make(chan struct{})}
+	u := &upload{Stream: b.Open(), resume: sync.OnceFunc(c.socket.Resume), done: make(chan struct{})}
 	c.socket.Pause()
 	go func() {
 		block := blocks.Get().(*[blockSize]byte)

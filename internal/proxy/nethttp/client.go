@@ -74,7 +74,10 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 
 // Send is RoundTrip for a server such as "https://example.com". A request without a host gets that of the server.
 func (c *Client) Send(ctx context.Context, server string, req *message.Request, res *message.Response) error {
-	call := &call{informer: req.Informer, body: req.Body.Stream}
+	call := &call{informer: req.Informer}
+	if !req.Body.Whole() {
+		call.body = req.Body.Stream
+	}
 	out, err := call.convert(ctx, server, req)
 	if err != nil {
 		return err
@@ -105,7 +108,7 @@ func (c *Client) Send(ctx context.Context, server string, req *message.Request, 
 
 // call is what the goroutines of a Transport share with that of a request. It is also the Stream of the request.
 type call struct {
-	body message.Stream
+	body message.Stream // nil unless it is still arriving
 
 	mu       sync.Mutex
 	informer message.Informer // nil once the response has come
@@ -125,7 +128,8 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 	query, has := strings.CutPrefix(req.Query, "?")
 	u.RawQuery, u.ForceQuery = strings.Clone(query), has
 	out := &http.Request{Method: strings.Clone(req.Method), URL: u, Host: strings.Clone(req.Host),
-		Header: make(http.Header, len(req.Header)+1), ContentLength: req.Body.Length}
+		Header: make(http.Header, len(req.Header)+1), ContentLength: req.Body.Length,
+		Close: req.Last && req.Upgrade == ""}
 	copyHeader(out.Header, req.Header)
 	if out.Header["User-Agent"] == nil {
 		out.Header["User-Agent"] = []string{""} // or it sends its own
@@ -137,6 +141,9 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 	markRepeatable(out.Header, req.Repeatable())
 	if c.body != nil {
 		out.Body = c
+	} else if stored, ok := req.Body.Stream.(message.Stored); ok {
+		out.GetBody = func() (io.ReadCloser, error) { return stored.Reopen(), nil }
+		out.Body = stored.Reopen()
 	} else if content := bytes.Clone(req.Body.Bytes); len(content) > 0 {
 		out.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil }
 		out.Body, _ = out.GetBody()

@@ -1,16 +1,25 @@
 package nginx
 
-// bodies reads sizes. minato streams bodies both ways, so buffers need no settings.
+// bodies reads how requests and responses pass. Responses are always streamed, so their buffers need no settings.
 func (r *reader) bodies() {
+	p := &r.Policy.Proxying
 	r.Policy.MaxBody = r.size("proxy-body-size")
-	for _, name := range []string{"client-body-buffer-size", "proxy-buffer-size", "proxy-busy-buffers-size",
-		"proxy-max-temp-file-size"} {
+	for _, name := range []string{"proxy-buffer-size", "proxy-busy-buffers-size", "proxy-max-temp-file-size"} {
 		r.size(name)
 	}
 	r.number("proxy-buffers-number", 1<<20, 0)
 	r.option("proxy-buffering", "off", "on")
-	r.option("proxy-request-buffering", "on", "off")
+	options := []string{"off", "on"}
+	if r.class != nil {
+		options = []string{"on", "off"}
+	}
+	if memory := r.size("client-body-buffer-size"); r.option("proxy-request-buffering", options...) == "on" {
+		p.Buffer, p.BufferMemory = true, memory
+	}
 	if r.option("proxy-http-version", "1.1", "1.0") == "1.0" {
 		r.problem("proxy-http-version", "minato uses HTTP/1.1")
 	}
+	p.CloseBackend = r.option("connection-proxy-header", "keep-alive", "close") == "close"
+	r.replacements()
+	r.redirectForms()
 }

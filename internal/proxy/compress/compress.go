@@ -1,0 +1,134 @@
+// Package compress encodes the bodies of responses with gzip or brotli, in bounded memory.
+package compress
+
+import (
+	"bytes"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"github.com/andybalholm/brotli"
+	"github.com/klauspost/compress/gzip"
+
+	"minato/internal/proxy/message"
+)
+
+// Coding is a way to compress.
+type Coding uint8
+
+// The codings.
+const (
+	Gzip Coding = iota
+	Brotli
+)
+
+// String returns the name in Accept-Encoding and Content-Encoding.
+func (c Coding) String() string { return [...]string{"gzip", "br"}[c] }
+
+// limits returns the highest level, and how many encoders may run at once. One for gzip has about 1 MB, and one for
+// brotli up to 4 MB. Higher levels of brotli would need up to ten times as much.
+func (c Coding) limits() (level int, running int32) {
+	if c == Brotli {
+		return 6, 8
+	}
+	return gzip.BestCompression, 32
+}
+
+// brotliWindow is the logarithm of how far brotli looks back: 256 KB.
+const brotliWindow = 18
+
+type encoder interface {
+	io.WriteCloser
+	Flush() error
+	Reset(io.Writer)
+}
+
+// Encoders keeps encoders for the next responses. The zero value is ready for use.
+type Encoders [Brotli + 1]struct {
+	running atomic.Int32
+	idle    [gzip.BestCompression + 1]sync.Pool // by level
+}
+
+// Encode returns the compressed form of a stream, which it closes with its own Close. It returns nil if too many
+// encoders run.
+func (e *Encoders) Encode(c Coding, level int, plain message.Stream) message.Stream {
+	highest, most := c.limits()
+	if e[c].running.Add(1) > most {
+		e[c].running.Add(-1)
+		return nil
+	}
+	level = min(level, highest)
+	s := &stream{Stream: plain, running: &e[c].running, idle: &e[c].idle[level]}
+	switch s.encoder, _ = s.idle.Get().(encoder); {
+	case s.encoder != nil:
+		s.encoder.Reset(&s.out)
+	case c == Brotli:
+		s.encoder = brotli.NewWriterOptions(&s.out, brotli.WriterOptions{Quality: level, LGWin: brotliWindow})
+	default:
+		s.encoder, _ = gzip.NewWriterLevel(&s.out, level) // the level is valid
+	}
+	return s
+}
+
+// stream flushes its encoder before it waits for the backend, so that no event is held back.
+type stream struct {
+	message.Stream
+	encoder encoder // nil after the end
+	running *atomic.Int32
+	idle    *sync.Pool
+
+	out     bytes.Buffer
+	pending bool  // the encoder has bytes that are not in out
+	end     error // follows the bytes in out
+}
+
+func (s *stream) Ready() bool { return s.out.Len() > 0 || s.pending || s.end != nil || s.Stream.Ready() }
+
+func (s *stream) Read(p []byte) (int, error) {
+	for s.out.Len() == 0 && s.end == nil && len(p) > 0 {
+		if s.end = s.encode(p); s.end != nil {
+			s.release() // a slow client keeps no encoder for the last bytes
+		}
+	}
+	n, _ := s.out.Read(p)
+	if s.out.Len() > 0 {
+		return n, nil
+	}
+	return n, s.end
+}
+
+// encode takes one step. A stream that breaks off gets no end mark, so that the client notices it.
+func (s *stream) encode(scratch []byte) error {
+	if s.pending && !s.Stream.Ready() {
+		s.pending = false
+		return s.encoder.Flush()
+	}
+	n, end := s.Stream.Read(scratch)
+	s.pending = s.pending || n > 0
+	if _, err := s.encoder.Write(scratch[:n]); err != nil {
+		return err
+	}
+	if end == io.EOF {
+		if err := s.encoder.Close(); err != nil {
+			return err
+		}
+	}
+	return end
+}
+
+// release keeps only an encoder that has finished, because another may have bits of this response left.
+func (s *stream) release() {
+	if s.encoder == nil {
+		return
+	}
+	if s.end == io.EOF {
+		s.idle.Put(s.encoder)
+	}
+	s.encoder = nil
+	s.running.Add(-1)
+}
+
+func (s *stream) Close() error {
+	s.release()
+	return s.Stream.Close()
+}

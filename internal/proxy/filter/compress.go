@@ -1,0 +1,86 @@
+package filter
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/proxy/compress"
+	"minato/internal/proxy/message"
+)
+
+// compressBody compresses the response of a backend by the rules of nginx. As there, the answer to HEAD has the header
+// that GET would get.
+func compressBody(x *exchange) {
+	if x.class == nil || x.class.Compression == nil || !x.compressible() {
+		return
+	}
+	c, res, asked := x.class.Compression, &x.response, x.in.Header
+	brotli, gzip := covers(c.Brotli, res), covers(c.Gzip, res)
+	if (brotli || gzip) && !res.Header.Lists("Vary", "Accept-Encoding") {
+		res.Header.Add("Vary", "Accept-Encoding")
+	}
+	if brotli && x.encode(compress.Brotli, c.Brotli.Level) || !gzip || x.in.Protocol == "HTTP/1.0" {
+		return
+	}
+	if agent, named := asked.Lookup("User-Agent"); !named || c.NoGzip == nil || !c.NoGzip.MatchString(agent) {
+		x.encode(compress.Gzip, c.Gzip.Level)
+	}
+}
+
+func (x *exchange) compressible() bool {
+	res := &x.response
+	switch res.Status {
+	case http.StatusOK, http.StatusForbidden, http.StatusNotFound:
+		return res.Body.Stream != nil && res.Header.Get("Content-Encoding") == "" && !isGRPC(res.Header)
+	}
+	return false
+}
+
+// covers reports whether an encoding, which may be nil, is for a response of this type and length.
+func covers(e *model.Encoding, res *message.Response) bool {
+	if e == nil || res.Body.Length != message.Unknown && res.Body.Length < e.MinLength {
+		return false
+	}
+	kind, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
+	kind = strings.TrimSpace(kind)
+	return slices.ContainsFunc(e.Types, func(t string) bool { return t == "*" || strings.EqualFold(t, kind) })
+}
+
+// encode compresses the response if the client accepts the coding, and an encoder is free.
+func (x *exchange) encode(coding compress.Coding, level int) (done bool) {
+	body, h := &x.response.Body, &x.response.Header
+	if !acceptsCoding(x.in.Header.Get("Accept-Encoding"), coding.String()) {
+		return false
+	}
+	if x.in.Method != http.MethodHead {
+		encoded := x.chain.encoders.Encode(coding, level, body.Stream)
+		if encoded == nil {
+			return false
+		}
+		body.Stream = encoded
+	}
+	body.Length = message.Unknown
+	h.Set("Content-Encoding", coding.String())
+	h.Del("Accept-Ranges")
+	if tag := h.Get("ETag"); strings.HasPrefix(tag, `"`) { // the bytes are others now
+		h.Set("ETag", "W/"+tag)
+	} else if !strings.HasPrefix(tag, "W/") {
+		h.Del("ETag")
+	}
+	return true
+}
+
+// acceptsCoding reports whether Accept-Encoding names a coding with a weight above 0. As in nginx, "*" names none.
+func acceptsCoding(list, coding string) bool {
+	for part := range strings.SplitSeq(list, ",") {
+		name, weight, weighted := strings.Cut(part, ";")
+		if strings.EqualFold(strings.TrimSpace(name), coding) {
+			q, err := strconv.ParseFloat(strings.TrimLeft(strings.TrimSpace(weight), "qQ="), 64)
+			return !weighted || err == nil && q > 0
+		}
+	}
+	return false
+}

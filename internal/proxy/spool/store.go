@@ -1,0 +1,110 @@
+// Package spool holds the bodies of requests until they are complete: in memory, and beyond that in files without a
+// name. It never refuses a body. If it has no room, it says so, and the caller streams the rest.
+package spool
+
+import (
+	"cmp"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"os"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
+)
+
+// Limits are in bytes, for all bodies of a Store together. The zero value of each is its default.
+type Limits struct {
+	Memory int64 // 32 MB, beside one block for each body
+	Disk   int64 // 1 GB
+	Spare  int64 // stays free in the file system, for others: 512 MB
+}
+
+// Store has the room for the bodies of a process.
+type Store struct {
+	folder       string
+	limits       Limits
+	memory, disk budget
+
+	log      *slog.Logger
+	noFolder sync.Once
+	noRoom   rate.Sometimes
+}
+
+// New returns a Store with files in a folder. The folder need not be usable.
+func New(folder string, l Limits, log *slog.Logger) *Store {
+	l = Limits{cmp.Or(l.Memory, 32<<20), cmp.Or(l.Disk, 1<<30), cmp.Or(l.Spare, 512<<20)}
+	return &Store{folder: folder, limits: l, memory: budget{free: l.Memory}, disk: budget{free: l.Disk}, log: log,
+		noRoom: rate.Sometimes{Interval: time.Hour}}
+}
+
+// Fits reports whether there can ever be room for a body of this length.
+func (s *Store) Fits(length int64) bool { return length <= s.limits.Disk/2 }
+
+// createFile returns a file without a name, so that it ends with the process at the latest; nil if there is none.
+func (s *Store) createFile() *os.File {
+	f, err := os.OpenFile(s.folder, os.O_RDWR|os.O_EXCL|unix.O_TMPFILE, 0o600)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		if f, err = os.CreateTemp(s.folder, "body"); err == nil {
+			if err = os.Remove(f.Name()); err != nil {
+				f.Close()
+			}
+		}
+	}
+	if err != nil {
+		s.noFolder.Do(func() {
+			s.log.Warn("ingress: cannot create files for request bodies, so bodies above 1 MB are streamed; "+
+				"make the folder writable", "folder", s.folder, "error", err)
+		})
+		return nil
+	}
+	return f
+}
+
+// spares reports whether the file system of a file has more space than it must keep.
+func (s *Store) spares(f *os.File) bool {
+	var fs unix.Statfs_t
+	return unix.Fstatfs(int(f.Fd()), &fs) == nil && int64(fs.Bavail)*int64(fs.Bsize) > s.limits.Spare
+}
+
+func (s *Store) reportFull() {
+	s.noRoom.Do(func() {
+		s.log.Warn("ingress: no room to buffer a request body, so it is streamed", "folder", s.folder)
+	})
+}
+
+// budget shares bytes among clients. A client gets more only while it would hold no more than stays free. So it gets
+// half at most, and however long it keeps that, there is room for the next one.
+type budget struct {
+	mu   sync.Mutex
+	free int64
+	held map[netip.Addr]int64
+}
+
+func (b *budget) take(client netip.Addr, n int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.held[client]+n > b.free-n {
+		return false
+	}
+	if b.held == nil {
+		b.held = map[netip.Addr]int64{}
+	}
+	b.held[client] += n
+	b.free -= n
+	return true
+}
+
+func (b *budget) give(client netip.Addr, n int64) {
+	if n == 0 {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.free += n
+	if b.held[client] -= n; b.held[client] == 0 {
+		delete(b.held, client)
+	}
+}

@@ -1,0 +1,28 @@
+package ingress
+
+import (
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// redirectToHost lets the rule answer for from-to-www-redirect. ingress-nginx always names the port, and drops a slash
+// at the end.
+func (r *rule) redirectToHost(host string) {
+	class := r.of.Controller
+	if class == nil {
+		r.redirect(class.RedirectCode(), literal(host), variable("request_uri"))
+		return
+	}
+	r.redirect(class.RedirectCode(), literal(host+":"), variable("pass_server_port"), variable("request_uri"))
+	r.Policy.Answer.Location[0], r.Policy.Answer.TrimSlash = variable("pass_access_scheme"), true
+}
+
+// redirectToPath lets the rule redirect to another path of its host. For a class that was taken over, the proxy adds
+// the host as nginx does.
+func (r *rule) redirectToPath(path string) {
+	to := model.Text{literal(table.Escape(path)), variable("is_args"), variable("args")}
+	r.redirect(301, append(model.Text{variable("http_host")}, to...)...)
+	if relative := r.of.Policy.Proxying.RelativeRedirects; relative || r.of.Controller != nil {
+		r.Policy.Answer.Location, r.Policy.Proxying.RelativeRedirects = to, relative
+	}
+}

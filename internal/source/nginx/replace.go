@@ -1,0 +1,104 @@
+package nginx
+
+import (
+	"errors"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"minato/internal/model"
+)
+
+var (
+	// plainReplacement matches the annotations that ingress-nginx accepts while it validates them.
+	plainReplacement = regexp.MustCompile(`^[A-Za-z0-9._~/:,?&= -]*$`)
+	// replacementWord matches a word as nginx reads it, with or without quotes.
+	replacementWord = regexp.MustCompile(`^\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"';][^\s;]*))`)
+)
+
+// replacements reads how the redirects and the cookies of backends are changed.
+func (r *reader) replacements() {
+	p := &r.Policy.Proxying
+	switch from, to := r.validated("proxy-redirect-from"), r.validated("proxy-redirect-to"); {
+	case from == "" || from == "off":
+	case from == "default" || to == "" || to == "off": // nginx's default is the name that ingress-nginx gives all backends
+		scheme := "http"
+		if r.Policy.Upstream.Protocol.TLS() {
+			scheme = "https"
+		}
+		if p.Location = r.replacement("proxy-redirect-from", scheme+"://upstream_balancer/ /"); from != "default" {
+			r.hint("proxy-redirect-from", "it has no effect without proxy-redirect-to")
+		}
+	default:
+		p.Location = r.replacement("proxy-redirect-from", from+" "+to)
+	}
+	p.CookiePath = r.replacement("proxy-cookie-path", r.validated("proxy-cookie-path"))
+	p.CookieDomain = r.replacement("proxy-cookie-domain", r.validated("proxy-cookie-domain"))
+}
+
+// validated returns a value for a replacement. If the ingress-nginx of the class has ignored it, its default counts.
+func (r *reader) validated(name string) string {
+	value := r.text(name)
+	if r.class == nil || r.class.Flags.NoValidation || plainReplacement.MatchString(r.annotations[Prefix+name]) {
+		return value
+	}
+	r.hint(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+
+		"--enable-annotation-validation=false")
+	return strings.TrimSpace(r.class.inherited[name])
+}
+
+// replacement reads two words: what is replaced, and by what. It returns nil if nothing is.
+func (r *reader) replacement(name, text string) *model.Replacement {
+	if text == "" || text == "off" {
+		return nil
+	}
+	out, err := r.parseReplacement(text, name == "proxy-cookie-domain")
+	if err != nil {
+		r.problem(name, "cannot read the replacement %.200q: %v", text, err)
+		return nil
+	}
+	return out
+}
+
+func (r *reader) parseReplacement(text string, domain bool) (out *model.Replacement, err error) {
+	var words []string
+	for m := replacementWord.FindStringSubmatch(text); m != nil; m = replacementWord.FindStringSubmatch(text) {
+		words = append(words, strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(m[1]+m[2]+m[3]))
+		text = text[len(m[0]):]
+	}
+	if len(words) != 2 || text != "" {
+		return nil, errors.New("write the old and the new value, each as one word")
+	}
+	out = new(model.Replacement)
+	from, to := words[0], words[1]
+	if expression, is := strings.CutPrefix(from, "~"); is {
+		if expression, is = strings.CutPrefix(expression, "*"); is || domain {
+			expression = "(?i)" + expression
+		}
+		out.Pattern, err = regexp.Compile(expression)
+	} else {
+		if domain {
+			from, to = strings.TrimPrefix(from, "."), strings.TrimPrefix(to, ".")
+		}
+		out.From, err = r.parse(from)
+	}
+	if err == nil {
+		out.To, err = r.parse(to)
+	}
+	return out, err
+}
+
+// redirectForms reads how the addresses of the proxy's own redirects are written.
+func (r *reader) redirectForms() {
+	p := &r.Policy.Proxying
+	p.PortInRedirects = r.flag("use-port-in-redirects")
+	p.TrimSlash = !r.flag("preserve-trailing-slash") && r.class != nil
+	if p.RelativeRedirects = r.flag("relative-redirects"); r.class != nil && !p.RelativeRedirects {
+		p.RelativeRedirects, _ = strconv.ParseBool(r.class.inherited["relative-redirects"]) // no Ingress can undo it
+	}
+}
+
+// readRedirectStatus reads the status of the redirects to HTTPS and for "www.".
+func (g *Global) readRedirectStatus(keys *reader) {
+	g.RedirectStatus, _ = strconv.Atoi(keys.option("http-redirect-code", "308", "301", "302", "307"))
+}
