@@ -55,6 +55,7 @@ require k8s.io/mount-utils v0.36.3
 require k8s.io/pod-security-admission v0.36.3
 
 require (
+	github.com/andybalholm/brotli v1.3.0
 	github.com/go-openapi/swag/cmdutils v0.26.0 // indirect
 	github.com/go-openapi/swag/conv v0.26.0 // indirect
 	github.com/go-openapi/swag/fileutils v0.26.0 // indirect

@@ -25,6 +25,8 @@ type Controller struct {
 	Blocks []HeaderBlock
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string
+	RedirectStatus     int          // see RedirectCode
+	Compression        *Compression // nil: none
 
 	Streams        []Stream // of tcp-services and udp-services, in the order of Stream.Compare
 	StreamSettings StreamSettings
@@ -43,6 +45,7 @@ type ControllerFlags struct {
 	TCPServices, UDPServices ObjectName  // ConfigMaps
 	SSLPassthrough           bool
 	NoExternalNames          bool // Services of type ExternalName are no backends
+	NoValidation             bool // it accepts any characters in annotations
 	PublishAddresses         []string
 
 	WithoutClass      bool   // it also serves the Ingresses that have no class

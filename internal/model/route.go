@@ -24,6 +24,7 @@ type RoutePolicy struct {
 	Rate, RateAfter int
 	// Unlogged keeps the requests out of the access log.
 	Unlogged bool
+	Proxying Proxying
 
 	Rewrite         Text        // the path for the backend, with groups of the route's expression; empty: as requested
 	RewriteQuery    Text        // its query, with "?" before it; empty: as requested
@@ -51,6 +52,8 @@ type Answer struct {
 	Status   int
 	Location Text // of a redirect
 	Body     Text
+	// TrimSlash drops a slash at the end of the address that Location gives.
+	TrimSlash bool
 }
 
 // CORS says which pages of other origins may read the answers.
@@ -287,6 +290,7 @@ func (p *RoutePolicy) Attributes() []string {
 	add(p.MaxBody > 0, "maxBody=%d", p.MaxBody)
 	add(p.Rate > 0, "rate=%d/s", p.Rate)
 	add(p.Unlogged, "unlogged")
+	all = append(all, p.Proxying.attributes()...)
 	add(len(p.Rewrite) > 0, "rewrite=%s%s", p.Rewrite, p.RewriteQuery)
 	add(len(p.Host) > 0, "host=%s", p.Host)
 	if p.Affinity != nil {

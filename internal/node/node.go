@@ -35,6 +35,7 @@ import (
 	healthserver "minato/internal/loadbalancer/health/server"
 	"minato/internal/model"
 	"minato/internal/proxy"
+	"minato/internal/proxy/spool"
 	"minato/internal/route"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
@@ -98,6 +99,7 @@ type Ingress struct {
 	OnChange        func()        // called when the proxy has begun or ceased to listen; must not block
 	Grace           time.Duration // see proxy.Config
 	Pod             *proxy.Pod    // the same
+	Spool           *spool.Store  // the same
 }
 
 // Node is the Service layer of one node. Its methods may be called from any goroutine.
@@ -273,7 +275,7 @@ func (n *Node) openIngress() error {
 	}
 	n.ingress, err = proxy.New(proxy.Config{Settings: i.Settings, Netns: n.netns, Sockets: n.cfg.Sockets,
 		Addrs: n.cfg.Node.Addrs, Shared: i.Shared, Front: i.FrontPorts, Default: certificate, Log: n.cfg.Log,
-		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, Pod: i.Pod})
+		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, Pod: i.Pod, Spool: i.Spool})
 	if err != nil {
 		return err
 	}

@@ -35,6 +35,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy/filter"
 	"minato/internal/proxy/record"
+	"minato/internal/proxy/spool"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
 	"minato/internal/sys/handover"
@@ -56,6 +57,7 @@ type Config struct {
 	Log       *slog.Logger     // nil: slog.Default()
 	LogWriter io.Writer        // takes whole lines of the access log, from several goroutines; nil: standard output
 	OnChange  func()           // called when it has begun or ceased to listen; may be nil, must not block
+	Spool     *spool.Store     // of the process, for buffered requests; nil: one in os.TempDir()
 	Pod       *Pod             // nil: it runs in the namespace of a node
 
 	Timeouts Timeouts      // zero: those of ingress-nginx
@@ -87,6 +89,9 @@ func (c *Config) defaults() error {
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()
+	}
+	if c.Spool == nil {
+		c.Spool = spool.New(os.TempDir(), spool.Limits{}, c.Log)
 	}
 	if c.LogWriter == nil {
 		c.LogWriter = os.Stdout
@@ -159,6 +164,7 @@ func New(cfg Config) (*Server, error) {
 	dialer := &upstream.Dialer{Netns: cfg.Netns, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
 		Standard: cfg.Engine == route.EngineStandard}
 	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,
+		Spool:   cfg.Spool,
 		Names:   &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Plan: s.Plan, Own: s.own},
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})

@@ -88,7 +88,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	}
 	switch e.Redirect = !https && found.RedirectsToHTTPS(); {
 	case e.Redirect:
-		e.Outcome = fmt.Sprintf("redirected (308) to https://%s%s, there by %s", host, path, e.Rule)
+		e.Outcome = fmt.Sprintf("redirected (%d) to https://%s%s, there by %s", e.Rule.Controller.RedirectCode(), host,
+			policy.Proxying.AfterRedirect(path), e.Rule)
 	case e.Pool.Problem != "":
 		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.Rule), []string{e.Pool.Problem}
 	case len(e.Pool.Backends) == 0:

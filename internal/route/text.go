@@ -80,7 +80,7 @@ func Attributes(host *table.Host, r *table.Rule) []string {
 	switch {
 	case r.Policy.Answer != nil, r.Passthrough: // whatever the protocol
 	case r.Policy.HTTPS == model.RedirectAlways, r.Policy.HTTPS == model.RedirectTLSHosts && host.TLS != nil:
-		all = append(all, "http=308")
+		all = append(all, fmt.Sprint("http=", r.Controller.RedirectCode()))
 	case r.Policy.HTTPS == model.RedirectNever:
 		all = append(all, "http=served")
 	}

@@ -27,6 +27,7 @@ import (
 	"minato/internal/cluster/images"
 	"minato/internal/cluster/nodes"
 	"minato/internal/loadbalancer/announce/neighbours"
+	"minato/internal/proxy/spool"
 	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
 	"minato/internal/run/lifecycle"
@@ -77,6 +78,7 @@ type up struct {
 	board   *status.Board
 
 	sockets *handover.Set
+	spool   *spool.Store      // for the buffered requests of all nodes
 	limits  *connlimit.Limits // of connections to the sockets
 	*lifecycle.Process
 
@@ -97,7 +99,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		return nil, err
 	}
 	u := &up{inst: inst, cfg: cfg, opt: opt, Progress: progress.To(opt.Progress), builder: source.NewBuilder(),
-		board: new(status.Board), limits: connlimit.New(opt.Log)}
+		board: new(status.Board), limits: connlimit.New(opt.Log), spool: spool.New(inst.StateDir, spool.Limits{}, opt.Log)}
 	u.Say("minato: instance %s, %s, state in %s", inst.Name, plural.Of(len(cfg.Nodes), "node"), inst.StateDir)
 	unlock, replaced, err := u.acquire(ctx)
 	if err != nil {

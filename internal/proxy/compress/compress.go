@@ -82,7 +82,9 @@ type stream struct {
 	end     error // follows the bytes in out
 }
 
-func (s *stream) Ready() bool { return s.out.Len() > 0 || s.pending || s.end != nil || s.Stream.Ready() }
+func (s *stream) Ready() bool {
+	return s.out.Len() > 0 || s.pending || s.end != nil || s.Stream.Ready()
+}
 
 func (s *stream) Read(p []byte) (int, error) {
 	for s.out.Len() == 0 && s.end == nil && len(p) > 0 {

@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/proxy/compress"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/record"
+	"minato/internal/proxy/spool"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
 )
@@ -46,9 +48,11 @@ var requestFilters = [...]func(*exchange) (answered bool){
 var responseFilters = [...]func(*exchange){
 	replaceError,    // failure.go
 	speakGRPC,       // grpc.go
+	adaptResponse,   // replace.go
 	setClassHeaders, // class.go
 	setHeaders,      // header.go
 	keepSession,     // session.go
+	compressBody,    // compress.go
 	limitSpeed,      // speed.go
 }
 
@@ -60,6 +64,7 @@ type Config struct {
 	Names   *upstream.Names
 	Mark    string        // see LoopMark
 	Silence time.Duration // how long a client may pause within a body
+	Spool   *spool.Store
 	Metrics *record.Metrics
 	Access  record.Log
 	Log     *slog.Logger
@@ -79,6 +84,7 @@ type Chain struct {
 	limiters  limiters
 	auth      *upstream.Asker
 	mirrors   mirrors
+	encoders  compress.Encoders
 	exchanges sync.Pool
 }
 

@@ -14,6 +14,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/record"
+	"minato/internal/proxy/spool"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route/table"
 )
@@ -45,6 +46,7 @@ type exchange struct {
 	pool     *upstream.Pool
 	call     upstream.Call
 	content  *[smallBody + 1]byte // has a small body
+	spooled  *spool.Body          // has a buffered one
 	upload   *upload              // streams any other
 	received int64                // bytes of a body, unless upload has them
 	id       string               // see requestID

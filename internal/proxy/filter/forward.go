@@ -80,6 +80,7 @@ func tunnelsHTTP(protocols string) bool {
 // applyPolicy changes the request for the backend as the rule of an Ingress wants it.
 func (x *exchange) applyPolicy() {
 	policy, h := x.policy, &x.out.Header
+	x.out.Last = policy.Proxying.CloseBackend
 	if len(policy.Host) > 0 {
 		x.out.Host = cmp.Or(policy.Host.Expand(x.variable), "backend")
 	}

@@ -112,13 +112,14 @@ type Request struct {
 
 	// Of a request for a backend:
 	Informer Informer // nil: responses with a status 1xx are dropped
+	Last     bool     // the connection ends after the response, unless it is upgraded
 }
 
 // Repeatable reports whether sending the request twice is possible, and the same as sending it once (RFC 9110, 9.2.2).
 func (r *Request) Repeatable() bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodPut, http.MethodDelete:
-		return r.Body.Stream == nil
+		return r.Body.Whole()
 	}
 	return false
 }

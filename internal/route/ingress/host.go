@@ -125,7 +125,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 	if claimed.To != "" {
 		r := newRule(i, model.IngressBackend{}, h.name)
 		r.Written = "/"
-		r.redirect(308, literal(claimed.To), variable("request_uri"))
+		r.redirectToHost(claimed.To)
 		h.add(r)
 		return
 	}
@@ -196,7 +196,7 @@ func (h *host) addSlashes(rules []claimedRule) {
 			}
 			r := bareRule(claimed.ingress)
 			r.Type, r.Path, r.Written = model.PathExact, without, p.Path
-			r.redirect(301, variable("http_host"), literal(table.Escape(path)), variable("is_args"), variable("args"))
+			r.redirectToPath(path)
 			h.add(r)
 		}
 	}

@@ -39,6 +39,7 @@ import (
 	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
 	"minato/internal/node"
+	"minato/internal/proxy/spool"
 	"minato/internal/route"
 	"minato/internal/run/lifecycle"
 	"minato/internal/run/podcontrol"
@@ -219,7 +220,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	}
 	if a.Components.Ingress {
 		c.Ingress = &node.Ingress{Settings: a.Ingress, Shared: true, FrontPorts: statuswriter.FrontPorts, Grace: drainTime,
-			OnChange: a.ingressChanged, CertificateFile: a.stateFile("ingress-default.pem"), Domain: a.DNS.Domain}
+			OnChange: a.ingressChanged, CertificateFile: a.stateFile("ingress-default.pem"), Domain: a.DNS.Domain,
+			Spool: spool.New(a.StateDir, spool.Limits{}, c.Log)}
 	}
 	return c
 }

@@ -118,6 +118,8 @@ func ReadInstallation(in Installation) *Global {
 
 // readKeys reads the keys that are neither defaults for annotations nor protection.
 func (g *Global) readKeys(keys *reader) {
+	g.readCompression(keys)
+	g.readRedirectStatus(keys)
 	g.StreamSettings = keys.streamSettings()
 	g.readConnections(keys)
 	g.readEdge(keys)

@@ -22,7 +22,7 @@ const switches = "watch-ingress-without-class ingress-class-by-name profiling up
 const processFlags = "apiserver-host certificate-authority kubeconfig ingress-class ingress-class-by-name configmap " +
 	"publish-service sync-period sync-rate-limit profiling profiler-port health-check-path health-check-timeout " +
 	"healthz-port healthz-host election-id election-ttl disable-leader-election update-status-on-shutdown " +
-	"status-update-interval enable-annotation-validation deep-inspect monitor-max-batch-size http-port https-port " +
+	"status-update-interval deep-inspect monitor-max-batch-size http-port https-port " +
 	"ssl-passthrough-proxy-port default-server-port status-port stream-port internal-logger-address " +
 	"validating-webhook validating-webhook-certificate validating-webhook-key disable-full-test shutdown-grace-period " +
 	"post-shutdown-grace-period dynamic-configuration-retries disable-sync-events v vmodule logtostderr " +
@@ -64,11 +64,11 @@ func (g *Global) readFlags(args []string) {
 	objects := map[string]*model.ObjectName{"default-ssl-certificate": &f.DefaultCertificate,
 		"default-backend-service": &f.DefaultBackend, "tcp-services-configmap": &f.TCPServices,
 		"udp-services-configmap": &f.UDPServices}
-	perHost := true
+	perHost, validates := true, true
 	booleans := map[string]*bool{"enable-ssl-passthrough": &f.SSLPassthrough, "disable-catch-all": &f.NoCatchAll,
 		"disable-svc-external-name": &f.NoExternalNames, "watch-ingress-without-class": &f.WithoutClass,
 		"enable-metrics": &m.Enabled, "metrics-per-undefined-host": &m.UndefinedHosts, "metrics-per-host": &perHost,
-		"report-status-classes": &m.StatusClasses}
+		"report-status-classes": &m.StatusClasses, "enable-annotation-validation": &validates}
 	buckets := map[string]*[]float64{"time-buckets": &m.TimeBuckets, "length-buckets": &m.LengthBuckets,
 		"size-buckets": &m.SizeBuckets}
 	for _, flag := range SplitFlags(args) {
@@ -103,7 +103,7 @@ func (g *Global) readFlags(args []string) {
 			g.Problems = append(g.Problems, fmt.Sprintf("flag --%s of ingress-nginx has no effect: %v", flag.Name, err))
 		}
 	}
-	m.NoHosts = !perHost
+	m.NoHosts, f.NoValidation = !perHost, !validates
 }
 
 // parseBuckets reads the upper bounds of a histogram.

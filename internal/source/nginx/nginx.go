@@ -77,10 +77,10 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 // unsupported are the annotations that have an effect in ingress-nginx, but none here. Those for protection are not
 // among them, because they are never ignored.
 const unsupported = " " +
-	"connection-proxy-header enable-opentelemetry enable-rewrite-log fastcgi-index fastcgi-params-configmap " +
-	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span proxy-cookie-domain " +
-	"proxy-cookie-path proxy-next-upstream-timeout proxy-redirect-from proxy-redirect-to proxy-ssl-ciphers " +
-	"proxy-ssl-protocols proxy-ssl-secret ssl-ciphers ssl-prefer-server-ciphers use-port-in-redirects "
+	"enable-opentelemetry enable-rewrite-log fastcgi-index fastcgi-params-configmap " +
+	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span " +
+	"proxy-next-upstream-timeout proxy-ssl-ciphers " +
+	"proxy-ssl-protocols proxy-ssl-secret ssl-ciphers ssl-prefer-server-ciphers "
 
 // Unsupported reports whether an annotation has an effect only in ingress-nginx.
 func Unsupported(annotation string) bool {

@@ -72,7 +72,6 @@ func (r *reader) redirects() {
 	if r.flag("force-ssl-redirect") {
 		r.Policy.HTTPS = model.RedirectAlways
 	}
-	r.satisfied("preserve-trailing-slash")
 	if root := r.text("app-root"); root != "" {
 		if u, err := url.ParseRequestURI(root); err != nil || u.IsAbs() || strings.ContainsAny(root, "$ \r\n") {
 			r.problem("app-root", `write a path like "/app"`)
