@@ -64,7 +64,7 @@ type answer struct {
 }
 
 func newSide(t *testing.T, name string, c installation, objects cluster) *side {
-	s := &side{ns: netnstest.Namespace(t, name), decoders: c.decoders}
+	s := &side{ns: netnstest.Namespace(t, name), decoders: c.decoders, received: outcome{}}
 	netnstest.Run(t, s.ns, "ip", "route", "add", "local", "0.0.0.0/0", "dev", "lo")
 	services := map[string]string{}
 	for n, service := range objects.pods {

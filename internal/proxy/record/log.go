@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"strings"
 	"time"
 
 	"minato/internal/model"
@@ -101,13 +100,5 @@ func escaped(s string) string {
 	if s == "" {
 		return "-"
 	}
-	var b strings.Builder
-	for i := range len(s) {
-		if c := s[i]; c < ' ' || c >= 0x7f || c == '"' || c == '\\' {
-			fmt.Fprintf(&b, "\\x%02X", c)
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return b.String()
+	return string(appendEscaped(nil, s, model.EscapeHex))
 }

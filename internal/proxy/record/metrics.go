@@ -52,6 +52,7 @@ func describe(labels []string, retriesHelp, requests, responses, seconds, receiv
 
 // Metrics has the series of all Ingresses and routes that have had requests. It is a prometheus.Collector.
 type Metrics struct {
+	Classes   Classes // are not part of this collector
 	exists    func(model.ObjectRef) bool
 	ingresses family[model.IngressName]
 	routes    family[model.ObjectRef]
@@ -60,6 +61,7 @@ type Metrics struct {
 // NewMetrics returns Metrics that keep series only for the Ingresses and routes that exist.
 func NewMetrics(exists func(model.ObjectRef) bool) *Metrics {
 	m := &Metrics{exists: exists}
+	m.Classes.exists = exists
 	m.ingresses.all, m.routes.all = map[model.IngressName]*series{}, map[model.ObjectRef]*series{}
 	return m
 }
@@ -121,6 +123,7 @@ func (m *family[K]) collect(out chan<- prometheus.Metric, d *descriptions, label
 func (m *Metrics) Forget(source model.ObjectRef) {
 	if source.Kind == KindIngress {
 		m.ingresses.forget(source.ObjectName)
+		m.Classes.forget(source.ObjectName)
 	} else {
 		m.routes.forget(source)
 	}

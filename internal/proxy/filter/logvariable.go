@@ -1,0 +1,164 @@
+package filter
+
+import (
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/proxy/message"
+	"minato/internal/proxy/upstream"
+	"minato/internal/route/table"
+)
+
+// lookUp returns a variable of the access log. As in nginx, only some variables are set although they are empty.
+func (r *report) lookUp(name string) (value string, set bool) {
+	switch name {
+	case "proxy_alternative_upstream_name":
+		return r.canary(), true
+	case "is_args":
+		return r.value(name), true
+	case "https":
+		if r.in.Conn.TLS {
+			value = "on"
+		}
+		return value, true
+	case "namespace", "ingress_name", "service_name", "service_port", "location_path":
+		if r.matched() && (len(r.rule.Backends) > 0 || !strings.HasPrefix(name, "service")) {
+			value = r.value(name)
+		}
+		return value, true
+	}
+	if header, is := strings.CutPrefix(name, "sent_http_"); is {
+		return r.sentHeader(header)
+	}
+	if rest, is := strings.CutPrefix(name, "upstream_"); is {
+		return r.upstreamValue(rest)
+	}
+	value = r.logValue(name)
+	return value, value != ""
+}
+
+func (r *report) logValue(name string) string {
+	in, end := r.in, r.start.Add(r.outcome.Duration)
+	switch name {
+	case model.NoVariable:
+		return ""
+	case "request":
+		return in.Method + " " + in.Target + " " + in.Protocol
+	case "request_uri": // as the client has written it
+		return in.Path + in.Query
+	case "document_uri":
+		return r.logValue("uri")
+	case "server_protocol":
+		return in.Protocol
+	case "server_name":
+		return r.serverName()
+	case "scheme": // of the connection, whatever a proxy in front says
+		if in.Conn.TLS {
+			return "https"
+		}
+		return "http"
+	case "content_length", "content_type":
+		return in.Header.Get(strings.ReplaceAll(name, "_", "-"))
+	case "realip_remote_addr":
+		return in.Conn.PeerText
+	case "proxy_protocol_addr":
+		if r.class.Edge.ProxyProtocol {
+			return in.Conn.PeerText
+		}
+		return ""
+	case "status":
+		return strconv.Itoa(r.status())
+	case "body_bytes_sent":
+		return decimal(r.outcome.Sent)
+	case "bytes_sent":
+		return decimal(r.bytesSent)
+	case "request_length":
+		return decimal(r.requestLength())
+	case "request_time":
+		return seconds(r.outcome.Duration)
+	case "time_local":
+		return end.Format("02/Jan/2006:15:04:05 -0700")
+	case "time_iso8601":
+		return end.Format("2006-01-02T15:04:05-07:00")
+	case "msec":
+		return seconds(time.Duration(end.UnixNano()))
+	case "hostname":
+		name, _ := os.Hostname() // without one, the variable is not set
+		return name
+	case "pid":
+		return strconv.Itoa(os.Getpid())
+	case "proxy_upstream_name", "proxy_host":
+		return r.upstreamName()
+	}
+	if r.rule == nil { // some variables read it
+		r.rule = &table.Rule{Policy: noPolicy}
+	}
+	return r.value(name)
+}
+
+func (r *report) sentHeader(name string) (value string, set bool) {
+	if r.silent {
+		return "", false
+	}
+	if length := r.response.Body.Length; name == "content_length" {
+		return decimal(length), length != message.Unknown && message.HasBody(http.MethodGet, r.response.Status)
+	}
+	value = r.response.Header.Join(strings.ReplaceAll(name, "_", "-"))
+	return value, value != ""
+}
+
+// upstreamValue returns a variable $upstream_NAME. It has a value for each attempt.
+func (r *report) upstreamValue(name string) (value string, set bool) {
+	if len(r.attempts) == 0 || name == "cache_status" {
+		return "", false
+	}
+	if header, is := strings.CutPrefix(name, "http_"); is {
+		value = r.call.Trace.Header.Join(strings.ReplaceAll(header, "_", "-"))
+		return value, value != ""
+	}
+	for n := range r.attempts {
+		switch {
+		case n == 0:
+		case r.attempts[n-1].Header != upstream.Never: // an error page has replaced its response
+			value += " : "
+		default:
+			value += ", "
+		}
+		value += r.attemptValue(&r.attempts[n], name)
+	}
+	return value, true
+}
+
+func (r *report) attemptValue(a *upstream.Attempt, name string) string {
+	switch {
+	case name == "addr":
+		return a.Addr.String()
+	case name == "status" && a.Status != 0:
+		return strconv.Itoa(a.Status)
+	case name == "connect_time":
+		return seconds(a.Connect)
+	case name == "header_time":
+		return seconds(a.Header)
+	case name == "response_time":
+		return seconds(r.responseTime(a))
+	case name == "response_length" && a.Ended == upstream.Never &&
+		(a.Length == message.Unknown || !message.HasBody(r.in.Method, a.Status)):
+		return decimal(r.outcome.Sent)
+	case name == "response_length":
+		return decimal(a.Length)
+	}
+	return "-"
+}
+
+func decimal(n int64) string { return strconv.FormatInt(n, 10) }
+
+func seconds(d time.Duration) string {
+	if d == upstream.Never {
+		return "-"
+	}
+	return strconv.FormatFloat(float64(d.Milliseconds())/1000, 'f', 3, 64)
+}

@@ -1,0 +1,99 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"minato/internal/proxy/message"
+)
+
+// Trace records the attempts of a Call. It must also be the context of the Call, so that it learns of new connections.
+// A dial may outlive its request, so a Trace is never used again.
+type Trace struct {
+	context.Context
+	Response   *message.Response // that the Call fills
+	KeepHeader bool
+
+	Attempts []Attempt
+	Header   message.Header // of the last response, with KeepHeader
+
+	first     [1]Attempt
+	connected atomic.Pointer[time.Time]
+}
+
+// Attempt is a request to one backend. Its durations count from Start, and are Never for steps that it did not reach.
+type Attempt struct {
+	Addr   netip.AddrPort
+	Status int   // of the response, or 502 or 504 if there is none; 0: the client went away
+	Length int64 // of the body of the response; may be message.Unknown
+	Start  time.Time
+
+	Connect time.Duration // 0 on a connection that was kept
+	Header  time.Duration
+	Ended   time.Duration // by an error, or by the next attempt
+}
+
+// Never is the duration until a step that has not happened.
+const Never time.Duration = -1
+
+type traceKey struct{}
+
+// Value is for context.Context.
+func (t *Trace) Value(key any) any {
+	if key == (traceKey{}) {
+		return t
+	}
+	return t.Context.Value(key)
+}
+
+// traceConnection records that a dial has succeeded.
+func traceConnection(ctx context.Context) {
+	if t, traced := ctx.Value(traceKey{}).(*Trace); traced {
+		now := time.Now()
+		t.connected.Store(&now)
+	}
+}
+
+// run makes an attempt. The Trace may be nil.
+func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again bool, err error) {
+	if t == nil {
+		return attempt(e)
+	}
+	a := Attempt{Addr: e.Addr, Start: time.Now(), Header: Never, Ended: Never}
+	if n := len(t.Attempts); n == 0 {
+		t.Attempts = t.first[:0]
+	} else if last := &t.Attempts[n-1]; last.Ended == Never { // an error page replaces its response
+		last.Ended, last.Length = a.Start.Sub(last.Start), 0
+	}
+	again, err = attempt(e)
+	if at := t.connected.Swap(nil); at != nil {
+		a.Connect = max(0, at.Sub(a.Start))
+	} else if unreached(err) {
+		a.Connect = Never
+	}
+	if t.Header = nil; err != nil {
+		a.Status, a.Ended = t.statusOf(err), time.Since(a.Start)
+	} else {
+		a.Status, a.Length, a.Header = t.Response.Status, t.Response.Body.Length, time.Since(a.Start)
+		if t.KeepHeader {
+			t.Header = t.Response.Header.Clone()
+		}
+	}
+	t.Attempts = append(t.Attempts, a)
+	return again, err
+}
+
+func (t *Trace) statusOf(err error) int {
+	switch timeout, _ := errors.AsType[net.Error](err); {
+	case t.Err() != nil:
+		return 0
+	case timeout != nil && timeout.Timeout():
+		return http.StatusGatewayTimeout
+	}
+	return http.StatusBadGateway
+}
