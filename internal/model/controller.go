@@ -22,6 +22,8 @@ type Controller struct {
 	// RateStatus and ConnectionsStatus answer the requests beyond the Limits of an Ingress.
 	RateStatus, ConnectionsStatus int
 
+	Log *AccessLog // nil: it has none
+
 	Blocks []HeaderBlock
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string

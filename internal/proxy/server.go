@@ -15,6 +15,7 @@
 //	proxyprotocol.go  reads who the client of a load balancer is
 //	tls.go            terminates TLS, or leaves that to a backend; certificate.go makes the default certificate
 //	gatewaytls.go     decides the same by the listeners of a Gateway
+//	classmetrics.go   has the metrics with the names of ingress-nginx
 package proxy
 
 import (
@@ -168,7 +169,7 @@ func New(cfg Config) (*Server, error) {
 		Names:   &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Plan: s.Plan, Own: s.own},
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
-	s.Collector = s.chain.Metrics
+	s.Collector = newCollector(s)
 	s.routes.Store(&filter.Routes{Plan: s.planned, Pools: upstream.NewPools(dialer)})
 	s.state.Store(&state{})
 	s.newest.Store(model.Empty())

@@ -41,6 +41,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 	buildHeader,     // forward.go
 	mirror,          // mirror.go
 	applyShare,      // modify.go
+	startTrace,      // report.go
 	forward,         // forward.go
 }
 

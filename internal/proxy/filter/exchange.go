@@ -91,7 +91,7 @@ func (x *exchange) end() {
 	c := x.chain
 	r := record.Request{Start: x.start, Status: cmp.Or(x.counted, x.response.Status), Sent: x.sent,
 		Retries: x.call.Retries}
-	x.response.Body.Close()
+	head := x.closeResponse()
 	r.Received = x.endBody()
 	if x.release != nil {
 		x.release()
@@ -109,6 +109,9 @@ func (x *exchange) end() {
 	r.Duration = time.Since(x.start)
 	if c.Access.Format != "" && !x.policy.Unlogged {
 		c.Access.Write(x.in, x.client, x.requestID(), &r)
+	}
+	if x.class != nil {
+		x.reportToClass(r, head)
 	}
 	c.Metrics.End(&r)
 	*x = exchange{chain: c, variable: x.variable, out: message.Request{Header: x.out.Header.Reset()},

@@ -24,6 +24,7 @@ type Call struct {
 	Limits
 	Endpoint *Endpoint // that has the request, or had it last; nil if none had
 	Retries  int       // attempts after the first
+	Trace    *Trace    // nil: the attempts are not recorded
 
 	timer *attemptTimer // of the last attempt; nil if it has no limit
 }
@@ -109,7 +110,7 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 			c.Retries++
 		}
 		var again bool
-		if again, err = attempt(e); err == nil {
+		if again, err = c.Trace.run(e, attempt); err == nil {
 			e.avoid.Store(0)
 			return nil
 		}

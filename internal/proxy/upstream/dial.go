@@ -89,6 +89,7 @@ func (d *Dialer) dial(ctx context.Context, addr netip.AddrPort, u model.Upstream
 		c.Close()
 		return nil, nil, dialError(addr, err)
 	}
+	traceConnection(ctx)
 	return top, socket, nil
 }
 

@@ -122,6 +122,7 @@ func (g *Global) readKeys(keys *reader) {
 	g.readRedirectStatus(keys)
 	g.StreamSettings = keys.streamSettings()
 	g.readConnections(keys)
+	g.readAccessLog(keys)
 	g.readEdge(keys)
 	g.readHeaders(keys)
 	g.RateStatus, g.ConnectionsStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")
@@ -159,7 +160,7 @@ func (g *Global) namedMap(by string, name model.ObjectName) (data map[string]str
 // unsupportedKeys change something for requests in ingress-nginx, unless they are off. Keys that are read are not
 // looked up here.
 const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelemetry limit-conn-zone-variable " +
-	"main-snippet stream-snippet retry-non-idempotent use-geoip2 enable-syslog enable-ocsp"
+	"main-snippet stream-snippet retry-non-idempotent use-geoip2 enable-ocsp"
 
 // ignore records a key that nobody has read.
 func (g *Global) ignore(key, value string) {
