@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -51,7 +52,7 @@ func (t *terminator) handshake(c *opened) error {
 		below = hello
 	}
 	secure := tls.Server(below, t.config)
-	err := secure.Handshake()
+	err := secure.HandshakeContext(context.WithValue(context.Background(), helloKey{}, hello))
 	if errors.Is(err, errPassedThrough) {
 		c.Conn, c.about.ServerName, c.passthrough = wire.WithPrefix(c.Conn, hello.kept), hello.name, hello.rule
 		return nil
@@ -62,6 +63,8 @@ func (t *terminator) handshake(c *opened) error {
 	state := secure.ConnectionState()
 	c.about.ServerName, c.http2 = table.Hostname(state.ServerName), state.NegotiatedProtocol == "h2"
 	c.passthrough, c.terminated = hello.rule, true
+	c.about.Session = &message.Session{Version: state.Version, Suite: state.CipherSuite, Curve: state.CurveID,
+		Resumed: state.DidResume, Asked: hello.asked, Certificates: state.PeerCertificates}
 	if chains := state.VerifiedChains; len(chains) > 0 {
 		c.about.ClientCA = chains[0][len(chains[0])-1].Raw
 	}
@@ -75,11 +78,11 @@ func (t *terminator) handshake(c *opened) error {
 // errPassedThrough ends a handshake that a backend goes on with.
 var errPassedThrough = errors.New("the backend terminates TLS")
 
+// helloKey finds the helloConn of a handshake, which is below TLS only if it may have to keep something.
+type helloKey struct{}
+
 func (t *terminator) decide(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	c, ok := hello.Conn.(*helloConn)
-	if !ok {
-		return nil, nil
-	}
+	c := hello.Context().Value(helloKey{}).(*helloConn)
 	c.decided, c.name = true, table.Hostname(hello.ServerName)
 	var config *tls.Config
 	var err error
@@ -87,6 +90,9 @@ func (t *terminator) decide(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		config, c.rule, err = t.decideByListener(c.gateway, c.name)
 	} else if c.rule = t.plan().Passthrough(route.IngressPort(true), c.name); c.rule != nil {
 		err = errPassedThrough
+	} else {
+		settings, clients := t.plan().Handshake(route.IngressPort(true), c.name)
+		config, c.asked = t.configFor(settings, clients), clients.Asks()
 	}
 	if c.mute = err != nil; !c.mute {
 		c.kept = nil
@@ -103,6 +109,7 @@ type helloConn struct {
 	decided bool
 	mute    bool        // the proxy does not go on with the handshake
 	name    string      // the server name
+	asked   bool        // a host of Ingresses has asked for a client certificate
 	rule    *table.Rule // nil: the proxy reads requests
 }
 

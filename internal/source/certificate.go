@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"slices"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -16,6 +17,10 @@ type SecretObject struct {
 	Name        model.ObjectName
 	Certificate *model.Certificate
 	Problem     string
+
+	cas, revoked []byte // its keys ca.crt and ca.crl
+	// authorities parses them when an Ingress first asks, because few are ever used. It is nil without a Secret.
+	authorities func() (*model.Authorities, error)
 }
 
 // Secret converts an API object; ok is false if its type is not kubernetes.io/tls.
@@ -39,7 +44,8 @@ func NoSecret(name model.ObjectName, refused error) *SecretObject {
 // NamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. Only the certificate holds the key, and
 // no error text contains any part of it.
 func NamedSecret(o *corev1.Secret) *SecretObject {
-	out := &SecretObject{Name: NameOf(o)}
+	out := &SecretObject{Name: NameOf(o), cas: withoutBOMs(o.Data["ca.crt"]), revoked: withoutBOMs(o.Data["ca.crl"])}
+	out.authorities = sync.OnceValues(out.readAuthorities)
 	cert, key := withoutBOMs(o.Data[corev1.TLSCertKey]), withoutBOMs(o.Data[corev1.TLSPrivateKeyKey])
 	switch {
 	case len(bytes.TrimSpace(cert)) == 0:
@@ -69,7 +75,8 @@ func withoutBOMs(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\uf
 
 // equal compares two Secrets. Equal chains have the same key, because the leaf certificate contains its public half.
 func (s *SecretObject) equal(o *SecretObject) bool {
-	if s.Problem != o.Problem || (s.Certificate == nil) != (o.Certificate == nil) {
+	if s.Problem != o.Problem || (s.Certificate == nil) != (o.Certificate == nil) ||
+		!bytes.Equal(s.cas, o.cas) || !bytes.Equal(s.revoked, o.revoked) {
 		return false
 	}
 	return s.Certificate == nil || slices.EqualFunc(s.Certificate.Chain, o.Certificate.Chain, bytes.Equal)

@@ -7,8 +7,10 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"time"
 
 	"minato/internal/model"
+	"minato/internal/proxy/trust"
 )
 
 // CertPool returns the pool of CAs that are given as DER. One that cannot be parsed vouches for nobody.
@@ -22,13 +24,17 @@ func CertPool(cas [][]byte) *x509.CertPool {
 	return pool
 }
 
-// tlsConfig returns the configuration for backends; nil if they do not speak TLS. Without Trust it verifies nothing, as
+// tlsConfig returns the configuration for backends; nil if they do not speak TLS. Unless asked, it verifies nothing, as
 // in ingress-nginx: the certificate is rarely made for the address of a pod.
 func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
 	if !u.Protocol.TLS() {
 		return nil
 	}
 	config := &tls.Config{ServerName: u.ServerName, InsecureSkipVerify: true, NextProtos: protocols}
+	if b, ok := u.TLS.Get(); ok {
+		u.Client = b.Client
+		applyAnnotations(config, b)
+	}
 	if c := u.Client; c != nil {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &tls.Certificate{Certificate: c.Chain, PrivateKey: c.Key.Reveal()}, nil
@@ -44,6 +50,20 @@ func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
 		config.VerifyConnection = func(s tls.ConnectionState) error { return verify(s.PeerCertificates, roots(), u) }
 	}
 	return config
+}
+
+// applyAnnotations sets what an Ingress asks for, besides the proxy's own certificate.
+func applyAnnotations(config *tls.Config, b model.BackendTLS) {
+	config.MinVersion, config.MaxVersion = b.Versions.Range()
+	config.CipherSuites = b.Suites.IDs()
+	if b.SendName {
+		config.ServerName = b.Name
+	}
+	if b.Verify {
+		config.VerifyConnection = func(s tls.ConnectionState) error {
+			return trust.Backend(s.PeerCertificates, b, time.Now())
+		}
+	}
 }
 
 // verify checks the chain of a backend, which is not empty. crypto/tls could check only the name that it has sent.

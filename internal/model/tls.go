@@ -1,0 +1,249 @@
+package model
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"regexp"
+	"slices"
+	"unique"
+)
+
+// TLSPolicy is what an Ingress asks of TLS, besides its certificates. It also counts for the other Ingresses of its
+// hosts, so package route merges these policies for each host.
+type TLSPolicy struct {
+	Clients  *ClientAuth // nil: it asks for no client certificates
+	Backends *BackendTLS // nil: it names no Secret for backends
+	Suites   Suites      // for clients; none: those of the class
+	// ByName has its Secrets that are not of type kubernetes.io/tls, and so can only be found by their names.
+	ByName []ObjectName
+}
+
+// ChecksClients reports whether the policy, which may be nil, has settings for client certificates.
+func (p *TLSPolicy) ChecksClients() bool { return p != nil && p.Clients != nil }
+
+// Secrets returns the Secrets that the policy, which may be nil, names.
+func (p *TLSPolicy) Secrets() (all []ObjectName) {
+	if p.ChecksClients() {
+		all = append(all, p.Clients.Secret)
+	}
+	if p != nil && p.Backends != nil {
+		all = append(all, p.Backends.Secret)
+	}
+	return all
+}
+
+// Authorities are the CAs in a Secret. As long as the Secret is unchanged, the pointer stays the same.
+type Authorities struct {
+	All           *x509.CertPool // clients are told their names
+	Roots         *x509.CertPool // the self-signed ones; nil if there is none. As in OpenSSL, a chain must end at one
+	Intermediates []*x509.Certificate
+	Revocations   []*x509.RevocationList
+}
+
+// ClientMode says which clients are let in.
+type ClientMode string
+
+// The modes, with the names that they have in nginx.
+const (
+	ClientRequired ClientMode = "on"             // those with a valid certificate
+	ClientIgnored  ClientMode = "off"            // all: nobody is asked for a certificate
+	ClientOptional ClientMode = "optional"       // also those without a certificate
+	ClientAnyCA    ClientMode = "optional_no_ca" // also those with a certificate of an unknown CA
+)
+
+// ClientAuth checks the certificates of clients.
+type ClientAuth struct {
+	Secret      ObjectName
+	Authorities *Authorities // of the Secret; nil while it is not read, and then no certificate is valid
+	Mode        ClientMode
+	Depth       int            // most CAs between a certificate and its root
+	Subject     *regexp.Regexp // must match the subject of the certificate; nil: any
+	ErrorPage   string         // clients without a valid certificate are redirected there; empty: they get error 400
+	Pass        bool           // backends get the whole certificate
+}
+
+// Asks reports whether clients are asked for a certificate. a may be nil.
+func (a *ClientAuth) Asks() bool { return a != nil && a.Mode != ClientIgnored }
+
+// Equal reports whether two settings have the same effect.
+func (a ClientAuth) Equal(o ClientAuth) bool {
+	if a.Subject != nil && o.Subject != nil && a.Subject.String() == o.Subject.String() {
+		a.Subject = o.Subject
+	}
+	return a == o
+}
+
+// BackendTLS is how the proxy uses TLS with the backends of an Ingress.
+type BackendTLS struct {
+	Secret ObjectName
+	// Authorities and Client are those of the Secret. Either is nil if it has none.
+	Authorities *Authorities
+	Client      *Certificate
+	Verify      bool
+	Depth       int    // most CAs between a certificate and its root
+	Name        string // must be in the certificate of a backend
+	SendName    bool   // as the server name (SNI)
+	Versions    Versions
+	Suites      Suites // none: the usual ones
+}
+
+// BackendTLSRef is a BackendTLS that is the same wherever its content is, so that rules share connections.
+type BackendTLSRef struct{ handle unique.Handle[BackendTLS] }
+
+// Ref returns the reference to b.
+func (b BackendTLS) Ref() BackendTLSRef { return BackendTLSRef{unique.Make(b)} }
+
+// Get returns the settings; ok is false for the zero value.
+func (r BackendTLSRef) Get() (b BackendTLS, ok bool) {
+	if r == (BackendTLSRef{}) {
+		return b, false
+	}
+	return r.handle.Value(), true
+}
+
+// attributes lists the parts that are set, for people.
+func (r BackendTLSRef) attributes() (all []string) {
+	b, _ := r.Get()
+	if b.Verify {
+		all = append(all, "verify="+b.Name, "ca="+b.Secret.String())
+	}
+	if b.Client != nil {
+		all = append(all, "showsCertificate")
+	}
+	return all
+}
+
+// Versions is a set of the versions of TLS that minato speaks. The zero value has both.
+type Versions uint8
+
+// The other sets.
+const (
+	OnlyTLS12 Versions = iota + 1
+	OnlyTLS13
+)
+
+// Range returns the oldest and the newest version.
+func (v Versions) Range() (oldest, newest uint16) {
+	switch v {
+	case OnlyTLS12:
+		return tls.VersionTLS12, tls.VersionTLS12
+	case OnlyTLS13:
+		return tls.VersionTLS13, tls.VersionTLS13
+	}
+	return tls.VersionTLS12, tls.VersionTLS13
+}
+
+// Suite is a cipher suite of TLS 1.2.
+type Suite struct {
+	ID   uint16
+	Name string // in OpenSSL
+}
+
+// KnownSuites are the cipher suites that settings can choose from. All have forward secrecy.
+var KnownSuites = [...]Suite{
+	{tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, "ECDHE-ECDSA-AES128-GCM-SHA256"},
+	{tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ECDHE-RSA-AES128-GCM-SHA256"},
+	{tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, "ECDHE-ECDSA-AES256-GCM-SHA384"},
+	{tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, "ECDHE-RSA-AES256-GCM-SHA384"},
+	{tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, "ECDHE-ECDSA-CHACHA20-POLY1305"},
+	{tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256, "ECDHE-RSA-CHACHA20-POLY1305"},
+	{tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA, "ECDHE-ECDSA-AES128-SHA"},
+	{tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA, "ECDHE-RSA-AES128-SHA"},
+	{tls.TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA, "ECDHE-ECDSA-AES256-SHA"},
+	{tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA, "ECDHE-RSA-AES256-SHA"},
+}
+
+// Suites is a set with one bit for each of KnownSuites.
+type Suites uint16
+
+// ClientSuites are those that clients can use, as in ingress-nginx. BackendSuites also has those with CBC.
+const (
+	ClientSuites  Suites = 1<<6 - 1
+	BackendSuites Suites = 1<<len(KnownSuites) - 1
+)
+
+// IDs returns the numbers of the suites; nil if there is none.
+func (s Suites) IDs() (all []uint16) {
+	for i, suite := range KnownSuites {
+		if s&(1<<i) != 0 {
+			all = append(all, suite.ID)
+		}
+	}
+	return all
+}
+
+// Handshake narrows what the proxy agrees to with a client. The zero value narrows nothing, and none allows more.
+type Handshake struct {
+	Versions  Versions
+	Suites    Suites        // none: ClientSuites
+	Curves    []tls.CurveID // none: the usual ones
+	NoTickets bool          // sessions are not resumed
+	// RejectUnknown refuses the handshake if no Ingress has rules for the server name.
+	RejectUnknown bool
+}
+
+// IsZero reports whether h narrows nothing.
+func (h Handshake) IsZero() bool {
+	return h.Versions == 0 && h.Suites == 0 && len(h.Curves) == 0 && !h.NoTickets && !h.RejectUnknown
+}
+
+// Accepts reports whether a handshake with these settings can have a result.
+func (h Handshake) Accepts(version, suite uint16, curve tls.CurveID) bool {
+	oldest, newest := h.Versions.Range()
+	return oldest <= version && version <= newest && (len(h.Curves) == 0 || slices.Contains(h.Curves, curve)) &&
+		(h.Suites == 0 || version == tls.VersionTLS13 || slices.Contains(h.Suites.IDs(), suite))
+}
+
+// ControllerTLS has the keys about TLS in the ConfigMap of ingress-nginx.
+type ControllerTLS struct {
+	Handshake
+	OtherNamespaces bool // Ingresses may name the Secrets of other namespaces
+	OwnPathsOnly    bool // the BackendTLS of an Ingress does not count for the other Ingresses of its hosts
+}
+
+// HostTLS is what a host asks of the connections of its clients.
+type HostTLS struct {
+	Class   *Controller // nil unless the class of the host was taken over
+	Suites  Suites      // in place of those of the class; none: the same
+	Clients *ClientAuth // nil: clients are not asked for certificates
+}
+
+// Attributes lists the parts that are set, for people. t may be nil.
+func (t *HostTLS) Attributes() (all []string) {
+	if t == nil || t.Clients == nil {
+		return nil
+	}
+	all = []string{"clientCertificate=" + string(t.Clients.Mode), "clientCA=" + t.Clients.Secret.String()}
+	if s := t.Clients.Subject; s != nil {
+		all = append(all, "clientSubject="+s.String())
+	}
+	return all
+}
+
+// Condition says what a client needs to be let in, as the end of a sentence; empty if it needs nothing. t may be nil.
+func (t *HostTLS) Condition(https bool) (text string) {
+	if t == nil || t.Clients == nil {
+		return ""
+	}
+	a := t.Clients
+	switch from := "a CA in Secret " + a.Secret.String(); {
+	case !https:
+		return "; client certificates are not checked over plain HTTP"
+	case a.Mode == ClientRequired, a.Mode == ClientOptional && a.Subject != nil:
+		text = ", if the client certificate is from " + from
+	case a.Mode == ClientOptional:
+		text = ", if there is no client certificate, or one from " + from
+	case a.Mode == ClientAnyCA:
+		text = "; the backend is told whether the client certificate is from " + from
+	}
+	if a.Subject != nil {
+		text += "; its subject must match " + a.Subject.String()
+	}
+	return text
+}
+
+// RefusesAll reports whether no request is let in, because a subject must match and clients show no certificate.
+func (t *HostTLS) RefusesAll(https bool) bool {
+	return t != nil && t.Clients != nil && t.Clients.Subject != nil && !(https && t.Clients.Asks()) &&
+		!t.Clients.Subject.MatchString("")
+}

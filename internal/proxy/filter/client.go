@@ -1,0 +1,106 @@
+package filter
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/proxy/message"
+	"minato/internal/proxy/trust"
+	"minato/internal/route/table"
+)
+
+// checkConnection answers a request whose connection is not as its host wants it. As in nginx, this comes before every
+// other answer, and requests over plain HTTP need no certificate.
+func (x *exchange) checkConnection(q table.Request, host *model.HostTLS) (answered bool) {
+	x.clients = host.Clients
+	defer func() {
+		if answered {
+			x.enterClass(host.Class)
+			x.secure = false // ingress-nginx sends Strict-Transport-Security only with the answers of paths
+		}
+	}()
+	if s := x.in.Conn.Session; s != nil {
+		known := x.routes.Plan.Port(q.Port).Serves(q.SNI)
+		own := known && q.SNI == q.Host
+		if !own && !fits(s, known, host) || x.clients.Asks() && known && !(own && s.Asked) {
+			x.response.Last = q.SNI == q.Host // the connection is older than the settings
+			return x.refuse(http.StatusMisdirectedRequest, "This host has its own settings for TLS. Open a connection for it.")
+		}
+		if x.clients.Asks() && x.checkCertificate(s) {
+			return true
+		}
+	}
+	if x.clients == nil || x.clients.Subject == nil || x.clients.Subject.MatchString(x.tlsValue("client_s_dn")) {
+		return false
+	}
+	return x.refuse(http.StatusForbidden, "This host needs a client certificate with another subject.")
+}
+
+// fits reports whether a host takes a connection that was made for another name. As in ingress-nginx, the settings of
+// its class are enough. known says that there are rules for that name.
+func fits(s *message.Session, known bool, host *model.HostTLS) bool {
+	if host.Class == nil {
+		return true
+	}
+	h := host.Class.TLS.Handshake
+	if h.Suites != 0 {
+		h.Suites |= host.Suites
+	}
+	return (known || !h.RejectUnknown) && h.Accepts(s.Version, s.Suite, s.Curve)
+}
+
+// verdictLife is how long a verdict counts. Certificates and lists of revocations expire while a connection is open.
+const verdictLife = time.Minute
+
+// checkCertificate verifies with the CAs that the host has now, whichever it had during the handshake.
+func (x *exchange) checkCertificate(s *message.Session) (answered bool) {
+	a, text := x.clients, "This host needs a client certificate."
+	if len(s.Certificates) > 0 {
+		v := s.Verdict.Load()
+		if v == nil || v.By != a || x.start.Sub(v.At) > verdictLife {
+			own := s.Certificates[0]
+			v = &message.Verdict{By: a, At: x.start, Failure: string(trust.Client(s.Certificates, a, x.start)),
+				Subject: trust.Name(own.RawSubject), Issuer: trust.Name(own.RawIssuer)}
+			s.Verdict.Store(v)
+		}
+		if x.verdict = v; v.Failure == "" || a.Mode == model.ClientAnyCA && trust.Failure(v.Failure).UnknownCA() {
+			return false
+		}
+		text = "The client certificate is not valid: " + v.Failure + "."
+	} else if a.Mode != model.ClientRequired {
+		return false
+	}
+	x.response.Last = true // only a new connection can have another certificate
+	if a.ErrorPage != "" {
+		return x.redirect(http.StatusFound, a.ErrorPage)
+	}
+	return x.refuse(http.StatusBadRequest, text)
+}
+
+// certificateHeaders describe the certificate of a client, each with a variable of tlsValue.
+var certificateHeaders = [...]struct{ name, variable string }{
+	{"ssl-client-verify", "client_verify"}, {"ssl-client-subject-dn", "client_s_dn"},
+	{"ssl-client-issuer-dn", "client_i_dn"}, {"ssl-client-cert", "client_escaped_cert"},
+}
+
+// describeCertificate puts the proxy's headers about the client's certificate in place of those that the client has
+// written, in any spelling that a server could take for them.
+func (x *exchange) describeCertificate(h *message.Header) {
+	if x.clients == nil {
+		return
+	}
+	for _, header := range certificateHeaders {
+		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
+			return len(f.Name) == len(header.name) && strings.EqualFold(dashes.Replace(f.Name), header.name)
+		})
+		if header.name == "ssl-client-cert" && !x.clients.Pass {
+			continue
+		}
+		if value := x.tlsValue(header.variable); value != "" {
+			h.Add(header.name, value)
+		}
+	}
+}

@@ -1,0 +1,32 @@
+package proxy
+
+import (
+	"crypto/tls"
+
+	"minato/internal/model"
+)
+
+// configFor returns the configuration for a handshake at a port of Ingresses; nil if the usual one will do.
+func (t *terminator) configFor(h model.Handshake, clients *model.ClientAuth) *tls.Config {
+	if h.IsZero() && !clients.Asks() {
+		return nil
+	}
+	config := t.config.Clone()
+	config.MinVersion, config.MaxVersion = h.Versions.Range()
+	config.CurvePreferences, config.SessionTicketsDisabled = h.Curves, h.NoTickets
+	if h.Suites != 0 {
+		config.CipherSuites = h.Suites.IDs()
+	}
+	if h.RejectUnknown { // without a certificate, crypto/tls sends the same alert as nginx
+		config.GetCertificate, config.SessionTicketsDisabled = nil, true
+	}
+	if clients.Asks() {
+		// The handshake accepts any certificate, so that a filter can answer with an error that people can read. A resumed
+		// session may come from a host that has not asked for one.
+		config.ClientAuth, config.SessionTicketsDisabled = tls.RequestClientCert, true
+		if clients.Authorities != nil {
+			config.ClientCAs = clients.Authorities.All
+		}
+	}
+	return config
+}

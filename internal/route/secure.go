@@ -1,0 +1,51 @@
+package route
+
+import (
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// Handshake returns the settings for a TLS handshake at a port of Ingresses, and those for the certificate of the
+// client, which may be nil. A name that no Ingress has rules for gets the settings of the port's class.
+func (p *Plan) Handshake(number uint16, sni string) (settings model.Handshake, clients *model.ClientAuth) {
+	port := p.Port(number)
+	if port == nil {
+		return settings, nil
+	}
+	host := port.Host(sni)
+	t := securityOf(host)
+	if p.next != nil {
+		t = withdrawSecurity(t, securityOf(p.next.Port(number).Host(sni)))
+	}
+	if t == nil {
+		t = &model.HostTLS{}
+	}
+	class, known := port.Controller, host != nil && host.Name != ""
+	if known {
+		class = t.Class
+	}
+	if class != nil {
+		settings = class.TLS.Handshake
+	}
+	if t.Suites != 0 {
+		settings.Suites = t.Suites
+	}
+	settings.RejectUnknown = settings.RejectUnknown && !known
+	return settings, t.Clients
+}
+
+func securityOf(h *table.Host) *model.HostTLS {
+	if h == nil {
+		return nil
+	}
+	return h.Security
+}
+
+// withdrawSecurity returns the settings of a host between the phases: it asks for client certificates as soon as either
+// plan does. Each may be nil.
+func withdrawSecurity(now, next *model.HostTLS) *model.HostTLS {
+	if next != nil && next.Clients.Asks() && (now == nil || !now.Clients.Asks()) {
+		return next
+	}
+	return now
+}

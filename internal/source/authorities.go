@@ -1,0 +1,149 @@
+package source
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+
+	"minato/internal/model"
+	"minato/internal/source/nginx"
+)
+
+// This file joins the annotations auth-tls-secret and proxy-ssl-secret with their Secrets.
+
+var errNoCAs = errors.New("it has no key ca.crt")
+
+// readAuthorities reads the keys ca.crt and ca.crl of a Secret. As in ingress-nginx, the chain in its tls.crt can
+// supply the CAs that a peer does not send.
+func (s *SecretObject) readAuthorities() (*model.Authorities, error) {
+	if len(bytes.TrimSpace(s.cas)) == 0 {
+		return nil, errNoCAs
+	}
+	cas, err := parsePEM(s.cas, x509.ParseCertificate)
+	if err != nil {
+		return nil, fmt.Errorf("its ca.crt is invalid: %w", err)
+	}
+	a := &model.Authorities{All: x509.NewCertPool()}
+	for _, ca := range cas {
+		if a.All.AddCert(ca); !bytes.Equal(ca.RawIssuer, ca.RawSubject) {
+			a.Intermediates = append(a.Intermediates, ca)
+			continue
+		}
+		if a.Roots == nil {
+			a.Roots = x509.NewCertPool()
+		}
+		a.Roots.AddCert(ca)
+	}
+	if s.Certificate != nil {
+		more, _ := x509.ParseCertificates(bytes.Join(s.Certificate.Chain[1:], nil)) // invalid ones vouch for nobody
+		a.Intermediates = append(a.Intermediates, more...)
+	}
+	if len(s.revoked) > 0 {
+		if a.Revocations, err = parsePEM(s.revoked, x509.ParseRevocationList); err != nil {
+			return nil, fmt.Errorf("its ca.crl is invalid: %w", err)
+		}
+	}
+	return a, nil
+}
+
+// parsePEM parses all blocks of a text, which must have at least one. A damaged block is an error, because package pem
+// would skip it, and it may revoke a certificate.
+func parsePEM[T any](text []byte, parse func(der []byte) (T, error)) (all []T, err error) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		v, err := parse(block.Bytes)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, v)
+	}
+	if len(all) < max(1, bytes.Count(text, []byte("-----BEGIN"))) {
+		return nil, errors.New("it is not in the format PEM")
+	}
+	return all, nil
+}
+
+// joinTLS gives an Ingress the CAs for its clients and its backends.
+func (w *world) joinTLS(i *model.Ingress) {
+	if i.Policy.TLS == nil {
+		return
+	}
+	p := *i.Policy.TLS
+	i.Policy.TLS = &p
+	if p.Clients != nil {
+		w.joinClientCAs(i)
+	}
+	if p.Backends != nil {
+		w.joinBackendSecret(i)
+	}
+}
+
+// authoritiesFor looks up a Secret that an annotation names. Both results are nil without an error if no Secrets are
+// read, as in `migrate ingress`.
+func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.Authorities, *model.Certificate, error) {
+	switch foreign := name.Namespace != i.Name.Namespace; {
+	case foreign && i.Controller == nil:
+		return nil, nil, errors.New("it is in another namespace")
+	case foreign && !i.Controller.TLS.OtherNamespaces:
+		return nil, nil, errors.New("it is in another namespace, and allow-cross-namespace-resources is not set")
+	case w.Policy.AdoptAll:
+		return nil, nil, nil
+	}
+	if w.Secrets.known[name] == nil {
+		i.Policy.TLS.ByName = append(slices.Clip(i.Policy.TLS.ByName), name)
+	}
+	s := w.secret(name)
+	if s.authorities == nil {
+		return nil, nil, errors.New(s.Problem)
+	}
+	a, err := s.authorities()
+	if err == nil && a.Roots == nil {
+		addHint(i, fmt.Sprintf("no certificate is valid for Secret %s, because its ca.crt has no root CA; add it", name))
+	}
+	return a, s.Certificate, err
+}
+
+func addHint(i *model.Ingress, text string) {
+	i.Warnings, i.Hints = append(slices.Clip(i.Warnings), text), append(slices.Clip(i.Hints), text)
+}
+
+func closeForSecret(i *model.Ingress, annotation string, secret model.ObjectName, err error) {
+	i.Protection.Annotations = append(slices.Clip(i.Protection.Annotations),
+		fmt.Sprintf("%s%s (Secret %s: %v)", nginx.Prefix, annotation, secret, err))
+}
+
+// joinClientCAs closes the hosts of an Ingress if its CAs cannot be used.
+func (w *world) joinClientCAs(i *model.Ingress) {
+	a := *i.Policy.TLS.Clients
+	i.Policy.TLS.Clients = &a
+	var err error
+	if a.Authorities, _, err = w.authoritiesFor(i, a.Secret); err != nil {
+		closeForSecret(i, "auth-tls-secret", a.Secret, err)
+		i.Protection.Hosts = true
+	}
+}
+
+func (w *world) joinBackendSecret(i *model.Ingress) {
+	b, adopted := *i.Policy.TLS.Backends, i.Controller != nil
+	i.Policy.TLS.Backends = &b
+	var err error
+	b.Authorities, b.Client, err = w.authoritiesFor(i, b.Secret)
+	switch onlyKey := errors.Is(err, errNoCAs) && b.Client != nil; {
+	case err == nil, onlyKey && !adopted && !b.Verify:
+	case onlyKey && adopted: // ingress-nginx then uses only the name
+		b = model.BackendTLS{Secret: b.Secret, Name: b.Name, SendName: b.SendName}
+		addHint(i, fmt.Sprintf("backends get no client certificate and are not verified, because Secret %s has no key "+
+			"ca.crt", b.Secret))
+	case adopted || b.Verify:
+		closeForSecret(i, "proxy-ssl-secret", b.Secret, err)
+		i.Policy.TLS.Backends = nil
+		return
+	default:
+		i.Warnings = append(slices.Clip(i.Warnings), fmt.Sprintf("backends get no client certificate, because Secret %s "+
+			"cannot be used (%v)", b.Secret, err))
+		i.Policy.TLS.Backends = nil
+	}
+	i.Server.VerifiesBackends = false // it would close the other Ingresses of the hosts
+}

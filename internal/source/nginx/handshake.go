@@ -1,0 +1,163 @@
+package nginx
+
+import (
+	"crypto/tls"
+	"fmt"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+)
+
+// readTLS reads the keys of the ConfigMap about TLS. They only narrow what minato agrees to, so the settings of one
+// class never make a connection weaker than another class allows.
+func (g *Global) readTLS(keys *reader) {
+	t := &g.TLS
+	t.OtherNamespaces, t.OwnPathsOnly = keys.flag("allow-cross-namespace-resources"), keys.flag("proxy-ssl-location-only")
+	t.Suites, t.Curves = keys.suites("ssl-ciphers", model.ClientSuites), keys.curves("ssl-ecdh-curve")
+	t.RejectUnknown = keys.flag("ssl-reject-handshake")
+	// minato has no cache of sessions, so tickets take its place unless they are turned off.
+	t.NoTickets = !keys.flagOr("ssl-session-tickets", keys.flagOr("ssl-session-cache", true))
+	var ok bool
+	if t.Versions, ok = keys.versions("ssl-protocols"); !ok {
+		g.Closed.All = append(g.Closed.All, "ssl-protocols (it is not a list like \"TLSv1.2 TLSv1.3\")")
+	}
+	for _, key := range []string{"enable-ocsp", "ssl-early-data"} { // if they are on, they are reported as without effect
+		if turnsOff(keys.annotations[Prefix+key]) {
+			keys.satisfied(key)
+		}
+	}
+}
+
+// versions reads a list of versions of TLS; ok is false if it has another word.
+func (r *reader) versions(name string) (v model.Versions, ok bool) {
+	var has12, has13, old bool
+	for word := range strings.FieldsSeq(strings.ToLower(r.text(name))) {
+		switch word {
+		case "tlsv1.2":
+			has12 = true
+		case "tlsv1.3":
+			has13 = true
+		case "tlsv1.1", "tlsv1", "sslv3", "sslv2":
+			old = true
+		default:
+			return 0, false
+		}
+	}
+	if old {
+		r.problem(name, "minato speaks no version before TLS 1.2")
+	}
+	switch {
+	case has12 == has13:
+		return 0, true
+	case has12:
+		return model.OnlyTLS12, true
+	}
+	return model.OnlyTLS13, true
+}
+
+var curveNames = map[string]tls.CurveID{
+	"x25519": tls.X25519, "prime256v1": tls.CurveP256, "secp256r1": tls.CurveP256, "p-256": tls.CurveP256,
+	"secp384r1": tls.CurveP384, "p-384": tls.CurveP384, "secp521r1": tls.CurveP521, "p-521": tls.CurveP521,
+	"x25519mlkem768": tls.X25519MLKEM768, "secp256r1mlkem768": tls.SecP256r1MLKEM768,
+	"secp384r1mlkem1024": tls.SecP384r1MLKEM1024,
+}
+
+// curves reads a list of groups for the key exchange; nil stands for the usual ones.
+func (r *reader) curves(name string) (all []tls.CurveID) {
+	list := r.text(name)
+	if list == "" || list == "auto" {
+		return nil
+	}
+	var unknown []string
+	for word := range strings.SplitSeq(list, ":") {
+		if id, ok := curveNames[strings.ToLower(word)]; ok {
+			all = append(all, id)
+		} else {
+			unknown = append(unknown, word)
+		}
+	}
+	r.reportMissing(name, unknown, len(all) > 0)
+	return all
+}
+
+// suites reads a list in the language of `openssl ciphers`, and returns those of the usable suites that it allows.
+// Their order is lost, because crypto/tls has its own.
+func (r *reader) suites(name string, usable model.Suites) model.Suites {
+	var allowed, banned model.Suites
+	var unknown []string
+	words := strings.FieldsFunc(r.text(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
+	for _, word := range words {
+		word, _, _ = strings.Cut(word, "@") // @STRENGTH sorts, and no level of security excludes a usable suite for all keys
+		named := suitesNamed(strings.TrimLeft(word, "!+-")) & usable
+		switch {
+		case word == "", word[0] == '+': // it only changes the order
+		case word[0] == '!':
+			banned |= named
+		case word[0] == '-':
+			allowed &^= named
+		case named != 0:
+			allowed |= named
+		case !rarelyUsed(word):
+			unknown = append(unknown, word)
+		}
+	}
+	if allowed &^= banned; len(words) > 0 {
+		r.reportMissing(name, unknown, allowed != 0)
+	}
+	return allowed
+}
+
+// rarelyUsed reports whether a word of a list of ciphers usually has no effect in ingress-nginx: DHE needs
+// ssl-dh-param, which is reported, and the list does not count for TLS 1.3.
+func rarelyUsed(word string) bool {
+	return slices.ContainsFunc([]string{"DHE", "EDH", "TLS_AES", "TLS_CHACHA20"}, func(start string) bool {
+		return strings.HasPrefix(word, start)
+	})
+}
+
+// reportMissing reports the words of a list that minato does not support. left says that it supports others.
+func (r *reader) reportMissing(name string, unknown []string, left bool) {
+	const shown = 3
+	if more := len(unknown) - shown; more > 0 {
+		unknown = append(unknown[:shown], fmt.Sprintf("and %d more", more))
+	}
+	if !left {
+		r.problem(name, "minato supports none of these, and uses its usual ones")
+	} else if len(unknown) > 0 {
+		r.problem(name, "minato uses only a part of this list, without %.200s", strings.Join(unknown, ", "))
+	}
+}
+
+// suitesNamed returns the suites for a name, a keyword, or keywords that are joined by "+".
+func suitesNamed(word string) (all model.Suites) {
+	for i, suite := range model.KnownSuites {
+		lacks := func(keyword string) bool { return !hasKeyword(suite, keyword) }
+		if !slices.ContainsFunc(strings.Split(word, "+"), lacks) {
+			all |= 1 << i
+		}
+	}
+	return all
+}
+
+func hasKeyword(suite model.Suite, keyword string) bool {
+	has := func(part string) bool { return strings.Contains(suite.Name, part) }
+	cbc := strings.HasSuffix(suite.Name, "-SHA")
+	switch keyword {
+	case "ALL", "DEFAULT", "HIGH", "ECDH", "ECDHE", "EECDH", "kECDHE", "kEECDH":
+		return true
+	case "ECDSA", "AES", "AES128", "AES256", "CHACHA20":
+		return has(keyword)
+	case "aECDSA", "aRSA": // "RSA" alone is the key exchange without forward secrecy
+		return has(keyword[1:])
+	case "AESGCM":
+		return has("GCM")
+	case "SHA", "SHA1", "CBC", "TLSv1", "TLSv1.0":
+		return cbc
+	case "TLSv1.2":
+		return !cbc
+	case "FIPS":
+		return has("AES")
+	}
+	return keyword == suite.Name || keyword == tls.CipherSuiteName(suite.ID)
+}
