@@ -24,6 +24,8 @@ type Controller struct {
 
 	Log *AccessLog // nil: it has none
 
+	TLS ControllerTLS
+
 	Blocks []HeaderBlock
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string

@@ -111,7 +111,8 @@ func (i *Ingress) Older(o *Ingress) bool {
 
 // Restricts reports whether the Ingress asks to keep some requests out, with or without success.
 func (i *Ingress) Restricts() bool {
-	return i.Protection.Wanted() || i.Policy.Restricts() || i.Policy.Answer != nil && i.Policy.Answer.Status >= 400
+	return i.Protection.Wanted() || i.Policy.Restricts() || i.Policy.TLS.ChecksClients() ||
+		i.Policy.Answer != nil && i.Policy.Answer.Status >= 400
 }
 
 // HTTPSRedirect says when a request over plain HTTP is redirected to HTTPS.

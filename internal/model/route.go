@@ -45,6 +45,8 @@ type RoutePolicy struct {
 	// Timeout bounds a request with all its attempts, and AttemptTimeout each of them; 0 means no limit.
 	Timeout, AttemptTimeout time.Duration
 	Upstream                Upstream
+
+	TLS *TLSPolicy // nil: the usual settings
 }
 
 // Answer is given by the proxy itself, so that the request reaches no backend.
@@ -164,6 +166,7 @@ type Upstream struct {
 
 	Trust  *BackendTrust // only with TLS; nil: certificates of backends are not verified
 	Client *Certificate  // only with TLS: the proxy shows it to backends; nil: none
+	TLS    BackendTLSRef // only with TLS: what the Ingresses of the host ask for
 }
 
 // UpstreamProtocol is the protocol of the backends.
@@ -193,6 +196,7 @@ func (u Upstream) String() string {
 	if u.ServerName != "" {
 		all = append(all, "serverName="+u.ServerName)
 	}
+	all = append(all, u.TLS.attributes()...)
 	for i, d := range []time.Duration{u.Connect, u.Read, u.Send} {
 		if d != 0 {
 			all = append(all, fmt.Sprintf("%s=%s", [...]string{"connectTimeout", "readTimeout", "sendTimeout"}[i], d))

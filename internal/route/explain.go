@@ -56,6 +56,11 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 			e.Others = append(e.Others, fmt.Sprintf("%s: %s", r, whyNot(r, e.Rule, parsed.Match)))
 		}
 	}
+	if found.Security.RefusesAll(https) {
+		e.Rule, e.Outcome = nil, fmt.Sprintf("error 403: host %s needs a client certificate, and none is asked for", host)
+		e.Advice = []string{"auth-tls-match-cn needs HTTPS, and another auth-tls-verify-client than off"}
+		return e
+	}
 	if e.Rule == nil {
 		e.Outcome = fmt.Sprintf("error 404: host %s has no rule for path %s, and no default backend",
 			cmp.Or(h.Name, "(any)"), parsed.Match)
@@ -71,6 +76,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Advice = []string{e.Rule.ClosedBecause}
 		return e
 	}
+	defer func() { e.Outcome += found.Security.Condition(https || e.Redirect) }()
 	if policy.AppRoot != "" && parsed.Match == "/" {
 		e.Answered, e.Outcome = true, fmt.Sprintf("redirected (302) to %s by %s", policy.AppRoot, e.Rule)
 		return e

@@ -10,7 +10,8 @@ func (p *Plan) Lookup(q table.Request, value table.Variables) table.Result {
 	}
 	found := p.table.Lookup(q, value)
 	if found.Rule != nil && p.next != nil {
-		found.Rule = withdrawRule(found.Rule, p.next.table.Lookup(q, value).Rule)
+		next := p.next.table.Lookup(q, value)
+		found.Rule, found.Security = withdrawRule(found.Rule, next.Rule), withdrawSecurity(found.Security, next.Security)
 	}
 	return found
 }

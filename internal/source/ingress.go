@@ -131,6 +131,7 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
 	out.Policy, out.Regex, out.Canary, out.Protection = n.Policy, n.Regex, n.Canary, model.Protection{Annotations: n.Closed}
 	out.HeaderMap, out.Passthrough = n.HeaderMap, n.Passthrough
+	out.Protection.Hosts = n.ClosesHosts
 	addAliases(out, n.Aliases, n.WWW)
 	for _, p := range n.Problems {
 		w.addf("%s", p)

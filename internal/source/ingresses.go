@@ -143,6 +143,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 		return &out
 	}
 	w.allowPassthrough(&out)
+	w.joinTLS(&out)
 	if w.Policy.AdoptAll {
 		return &out
 	}
@@ -204,6 +205,9 @@ func (w *world) joinCertificates(i *model.Ingress) {
 func CertificateSecrets(i *model.Ingress) (all []model.ObjectName) {
 	if i == nil {
 		return nil
+	}
+	if p := i.Policy.TLS; p != nil {
+		all = slices.Clone(p.ByName)
 	}
 	for _, t := range i.TLS {
 		if t.ByName {

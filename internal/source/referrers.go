@@ -36,6 +36,9 @@ func referencesOf(i *model.Ingress) []reference {
 			all = append(all, reference{toCertificate, beside(t.Secret)})
 		}
 	}
+	for _, name := range i.Policy.TLS.Secrets() {
+		all = append(all, reference{toCertificate, name})
+	}
 	if a := i.Policy.Access; a != nil && a.Basic != nil {
 		all = append(all, reference{toPasswords, beside(a.Basic.Secret)})
 	}

@@ -175,6 +175,7 @@ func closedPaths(i *model.Ingress) *model.Ingress {
 	out := *i
 	out.Policy, out.HeaderMap, out.Warnings, out.Hints = model.RoutePolicy{}, model.ObjectName{}, nil, nil
 	out.Written = nil
+	out.Protection.Hosts = i.Protection.Hosts || i.Policy.TLS.ChecksClients()
 	out.Policy.Rewrite = i.Policy.Rewrite // it makes the paths regular expressions
 	out.Protection.Annotations = []string{"all of them (the Ingress is set aside)"}
 	if i.Canary != nil {

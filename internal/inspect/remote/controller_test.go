@@ -59,7 +59,7 @@ func TestVerdictsAboutProtection(t *testing.T) {
 	config := func(key, value string) *corev1.ConfigMap {
 		return &corev1.ConfigMap{ObjectMeta: standard, Data: map[string]string{key: value}}
 	}
-	site, mutual := onSite("shop", "site", "/"), onSite("team", "mutual", "/team", "auth-tls-secret", "team/ca")
+	site, mutual := onSite("shop", "site", "/"), onSite("team", "mutual", "/team", "auth-tls-secret", "else/ca")
 	mutual.CreationTimestamp = metav1.Unix(1, 0)
 	internal, both := onSite("shop", "internal", "/internal"), onSite("shop", "site", "/")
 	*internal.Spec.IngressClassName, both.Annotations["kubernetes.io/ingress.class"] = "internal", "public"

@@ -19,8 +19,8 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 		"plain": nil, "rewritten": {"rewrite-target": "/"}, "passed": {"ssl-passthrough": "true"},
 		"mirrored":  {"mirror-target": "https://copy.example.com", "custom-headers": "shop/headers"},
 		"branded":   {"custom-http-errors": "404"},
-		"certified": {"auth-tls-secret": "shop/ca"},
-		"unknown":   {"hsts": "true"}, "invalid": {"proxy-read-timeout": "300s"}, // ingress-nginx ignores these too
+		"certified": {"auth-tls-secret": "other/ca"}, "mutual": {"auth-tls-secret": "shop/ca"},
+		"unknown": {"hsts": "true"}, "invalid": {"proxy-read-timeout": "300s"}, // ingress-nginx ignores these too
 		"ciphers": {"ssl-ciphers": "AES128-SHA"}, "huge": {"proxy-read-timeout": "9999999999"},
 		"off": {"enable-opentelemetry": "false"}, "buffer": {"proxy-buffer-size": "16kb"}, "body": {"proxy-body-size": "8mb"},
 	} {
@@ -57,7 +57,7 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 		"shop/plain": Works, "shop/rewritten": Differs, "shop/passed": Works, "shop/mirrored": Works,
 		"shop/unknown": Works, "shop/invalid": Works, "shop/ciphers": Differs, "shop/huge": Differs, "shop/off": Works,
 		"shop/buffer": Works, "shop/body": Differs,
-		"shop/branded": Works, "shop/certified": Closed, "team/taking": Differs,
+		"shop/branded": Works, "shop/certified": Closed, "shop/mutual": Works, "team/taking": Differs,
 	} {
 		if got[name] != want {
 			t.Errorf("%s: %s, want %s", name, got[name], want)

@@ -57,6 +57,7 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	if len(e.Redirect) > 0 {
 		r.Header.Set("X-Auth-Request-Redirect", e.Redirect.Expand(x.variable))
 	}
+	x.describeCertificate(&r.Header)
 	for _, h := range e.Set {
 		r.Header.Set(h.Name, h.Value.Expand(x.variable))
 	}

@@ -39,6 +39,9 @@ type exchange struct {
 	share     *model.RoutePolicy // of the chosen backend; nil if it has none
 	onlyHTTPS bool
 
+	clients *model.ClientAuth // of the host; may be nil
+	verdict *message.Verdict  // nil unless the client has shown a certificate that the host asks for
+
 	release    func()         // of the limiter; may be nil
 	authHeader message.Header // of the answer from the server of auth-url
 

@@ -32,6 +32,7 @@ func buildHeader(x *exchange) bool {
 	if in.Header.Lists("TE", "trailers") { // gRPC insists on it
 		h.Add("TE", "trailers")
 	}
+	x.describeCertificate(&h)
 	x.addPass(&h)
 	out.Header, out.Host, out.Informer = h, cmp.Or(in.Host, "backend"), x.responder
 	if out.Upgrade = in.Upgrade; tunnelsHTTP(in.Upgrade) {

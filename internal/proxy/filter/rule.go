@@ -24,6 +24,9 @@ func findRule(x *exchange) bool {
 		x.response.Last = q.SNI == q.Host // the connection is older than the passthrough
 		return x.refuse(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
 	}
+	if found.Security != nil && x.checkConnection(q, found.Security) {
+		return true
+	}
 	if x.rule = found.Rule; x.rule == nil {
 		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
 		return x.refuse(http.StatusNotFound, noRule)

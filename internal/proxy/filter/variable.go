@@ -86,6 +86,8 @@ func (x *exchange) value(name string) string {
 			return argument(args, rest)
 		}
 		return rawArgument(args, rest)
+	case "ssl":
+		return x.tlsValue(rest)
 	case "cookie":
 		return r.Header.Cookie(rest)
 	}

@@ -81,8 +81,9 @@ type Conn struct {
 	PeerText   string     // the same
 	LocalPort  uint16     // to which the peer has connected
 	TLS        bool
-	ServerName string // that the client has asked for (SNI), in lower case
-	ClientCA   []byte // the CA that has signed the client's certificate, as DER; nil unless that was verified
+	ServerName string   // that the client has asked for (SNI), in lower case
+	ClientCA   []byte   // the CA that has signed the client's certificate, as DER; nil unless that was verified
+	Session    *Session // nil without TLS
 	// Gateway is the port that has accepted the connection; nil for the ports of Ingresses.
 	Gateway *GatewayPort
 }

@@ -41,13 +41,14 @@ func compileHost(key string, all []*model.Ingress, named func(key string) []*mod
 			h.closeHost(i)
 		}
 	}
+	h.addSecurity(all)
 	return h
 }
 
 // finish returns the host for the table, and completes its report.
 func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
-	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, FallThrough: !h.ruled}
+	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled}
 	var ordered []*table.Rule
 	for _, r := range h.all() {
 		compiled := r.finish(h.name)

@@ -19,6 +19,7 @@
 //	canary.go       lets an Ingress share the requests of another one
 //	owner.go        the namespace that has a host
 //	certificate.go  the certificate of a host
+//	secure.go       client certificates, and TLS with backends
 //	passthrough.go  the hosts whose backends terminate TLS themselves
 //	protection.go   closes rules, and finds protected paths that others hide
 //	report.go       the problems of an Ingress, for its owner

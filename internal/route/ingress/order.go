@@ -14,6 +14,7 @@ type ruleSet struct {
 	passthrough *rule
 	paths       []*rule
 	byDefault   *rule // for the requests that match none of paths
+	security    *model.HostTLS
 
 	byMatch map[matchKey]*rule // paths
 	regex   bool               // some of paths are regular expressions

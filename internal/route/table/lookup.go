@@ -27,6 +27,7 @@ type Result struct {
 	Rule *Rule // nil: error 404, or 421 if Misdirected
 	// Misdirected says that the host is not served on this connection, so the client must open another one.
 	Misdirected bool
+	Security    *model.HostTLS // of the host, also without a Rule; may be nil
 
 	hasTLS bool // the host of Rule has TLS, or a more specific one for the same name does
 }
@@ -77,6 +78,7 @@ func (l *Listener) TakesStreams() bool { return l.Of != nil && l.Of.Protocol == 
 func (l *Listener) match(name, path string, value Variables) (found Result) {
 	l.Hosts.find(name, func(h *Host) bool {
 		found.Rule, found.hasTLS = h.Rules.first(path, value), found.hasTLS || h.TLS != nil
+		found.Security = h.Security
 		return found.Rule != nil || !h.FallThrough
 	})
 	return found

@@ -93,7 +93,8 @@ type Host struct {
 	Rules Rules
 	// FallThrough lets the less specific hosts of the same listener have the requests that match none of Rules.
 	FallThrough bool
-	TLS         *TLS // nil: nobody has configured TLS for the host
+	TLS         *TLS           // nil: nobody has configured TLS for the host
+	Security    *model.HostTLS // nil: it asks nothing of connections
 	// Passthrough is the rule for TLS connections that go to a backend as they are; nil: the proxy terminates TLS.
 	Passthrough *Rule
 	Streams     []*Rule // all rules for TLS connections, in their order; the first one is Passthrough

@@ -123,6 +123,7 @@ func (g *Global) readKeys(keys *reader) {
 	g.StreamSettings = keys.streamSettings()
 	g.readConnections(keys)
 	g.readAccessLog(keys)
+	g.readTLS(keys)
 	g.readEdge(keys)
 	g.readHeaders(keys)
 	g.RateStatus, g.ConnectionsStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")

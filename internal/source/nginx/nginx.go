@@ -39,6 +39,7 @@ type Settings struct {
 	// Passthrough says that the backend ends TLS. In ingress-nginx, this needs the flag --enable-ssl-passthrough.
 	Passthrough bool
 	Closed      []string // annotations for protection that cannot be given, each with the reason
+	ClosesHosts bool     // some of Closed are for all paths of the hosts
 	// HeaderMap is a ConfigMap with more headers for responses; the zero value if there is none.
 	HeaderMap model.ObjectName
 	Problems  []string        // worded for the owner of the Ingress
@@ -59,7 +60,7 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 	r.paths()
 	r.redirects()
 	r.backends()
-	r.backendTLS()
+	r.tls()
 	r.bodies()
 	r.headers()
 	r.mirror()
@@ -79,8 +80,7 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 const unsupported = " " +
 	"enable-opentelemetry enable-rewrite-log fastcgi-index fastcgi-params-configmap " +
 	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span " +
-	"proxy-next-upstream-timeout proxy-ssl-ciphers " +
-	"proxy-ssl-protocols proxy-ssl-secret ssl-ciphers ssl-prefer-server-ciphers "
+	"proxy-next-upstream-timeout "
 
 // Unsupported reports whether an annotation has an effect only in ingress-nginx.
 func Unsupported(annotation string) bool {

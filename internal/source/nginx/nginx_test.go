@@ -335,7 +335,7 @@ func TestSnippets(t *testing.T) {
 		{snippet: "proxy_set_header X-User '';", want: "to the backend: X-User="},
 		{snippet: "proxy_set_header x-port $pass_server_port;", want: "to the backend: X-Port=${pass_server_port}"},
 		{snippet: "proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $connection_upgrade;"},
-		{snippet: "proxy_set_header X-User $ssl_client_s_dn;", closed: true},
+		{snippet: "proxy_set_header X-User $geoip_country_code;", closed: true},
 		{snippet: "proxy_set_header To $service_name.$namespace:$service_port;",
 			want: "to the backend: To=${service_name}.${namespace}:${service_port}"},
 		{snippet: "auth_request_set $token $upstream_http_authorization;\nproxy_set_header Authorization $token;",

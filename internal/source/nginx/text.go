@@ -37,7 +37,7 @@ func (r *reader) parse(s string) (model.Text, error) {
 		name := strings.Trim(s[:m[1]], "${}")
 		if header, ok := r.authVariables[name]; ok {
 			name = header
-		} else if !requestVariable.MatchString(name) {
+		} else if !requestVariable.MatchString(name) && !tlsVariable.MatchString(name) {
 			return nil, fmt.Errorf("variable $%s is not known", name)
 		}
 		out = append(out, model.TextPart{Variable: name})
