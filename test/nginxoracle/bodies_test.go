@@ -1,0 +1,134 @@
+//go:build linux
+
+package nginxoracle
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/andybalholm/brotli"
+)
+
+func TestRequestsAreBuffered(t *testing.T) {
+	large, length := strings.Repeat("0123456789", 30_000), "web header Content-Length"
+	compare(t, installation{tls: true, requests: []request{
+		{url: "https://app.test/", method: "POST", chunked: true, expect: outcome{length: "0"}},
+		{url: "https://app.test/", method: "POST", chunked: true, body: "text", expect: outcome{length: "4"}},
+		{url: "https://app.test/", method: "POST", chunked: true, body: large, expect: outcome{length: "300000"}},
+		{url: "https://app.test/", method: "PUT", chunked: true, body: large, http2: true,
+			expect: outcome{length: "300000"}},
+		{url: "https://app.test/", method: "POST", body: large, header: []string{"Expect: 100-continue"}},
+	}})
+}
+
+func TestABufferedBodyIsTooLarge(t *testing.T) {
+	compare(t, installation{
+		annotations: map[string]string{"proxy-body-size": "1k"}, nginx: directives{location: "client_max_body_size 1k;"},
+		differs: differences{"header X-Content-Type-Options": "minato's own errors have it"},
+		requests: []request{{url: "http://app.test/", method: "POST", chunked: true, body: strings.Repeat("a", 1025),
+			expect: outcome{"status": "413", "web request": ""}}},
+	})
+}
+
+func TestRequestsAreStreamedOnRequest(t *testing.T) {
+	compare(t, installation{
+		annotations: map[string]string{"proxy-request-buffering": "off"},
+		nginx:       directives{location: "proxy_request_buffering off;"},
+		requests: []request{{url: "http://app.test/", method: "POST", chunked: true, body: strings.Repeat("a", 300_000),
+			expect: outcome{"web header Transfer-Encoding": "chunked"}}},
+	})
+}
+
+var longText = strings.Repeat("some text ", 100)
+
+// compressed is a request that accepts some codings, and must get one of them, or none.
+func compressed(accept, coding string, a answer, header ...string) request {
+	if a.body == "" {
+		a.body = longText
+	}
+	return request{url: "http://app.test/", header: append(header, "Accept-Encoding: "+accept),
+		answers: answers{"web": a}, expect: outcome{"header Content-Encoding": coding}}
+}
+
+func withHeader(lines ...string) answer { return answer{header: lines} }
+
+func overHTTP10(r request) request {
+	r.raw = "GET / HTTP/1.0\r\nHost: app.test\r\n" + r.header[0] + "\r\n\r\n"
+	return r
+}
+
+const gzipOn = "gzip on; gzip_min_length 256; gzip_proxied any; gzip_vary on; "
+
+func TestGzip(t *testing.T) {
+	head := compressed("gzip", "gzip", answer{})
+	head.method = "HEAD"
+	twice := compressed("gzip", "gzip", withHeader("Vary: Accept-Encoding"))
+	twice.differs = differences{"header Vary": "nginx says it twice"}
+	compare(t, installation{
+		keys:  map[string]string{"use-gzip": "true", "gzip-disable": "old.*browser"},
+		nginx: directives{http: gzipOn + `gzip_types text/plain application/json; gzip_disable "old.*browser";`},
+		requests: []request{
+			compressed("gzip", "gzip", withHeader(`ETag: "1"`, "Accept-Ranges: bytes", "Vary: Origin")),
+			compressed("deflate, GZIP;q=0.1, br", "gzip", withHeader(`ETag: W/"1"`, "Content-Type: text/HTML; charset=utf-8")),
+			compressed("gzip", "gzip", withHeader("ETag: unquoted", "Cache-Control: no-transform"), "Via: 1.1 cache"),
+			compressed("gzip;q=0", "", withHeader(`ETag: "1"`, "Accept-Ranges: bytes")),
+			compressed("gzip; q=0.000, br", "", answer{}),
+			compressed("*", "", answer{}),
+			compressed("x-gzip", "", answer{}),
+			compressed("gzip", "", answer{}, "User-Agent: An Old Browser"),
+			compressed("gzip", "", withHeader("Content-Type: image/png")),
+			compressed("gzip", "", withHeader("Content-Type: text/event-stream")),
+			compressed("gzip", "zstd", withHeader("Content-Encoding: zstd")),
+			compressed("gzip", "", answer{body: longText[:255]}),
+			compressed("gzip", "gzip", answer{body: longText[:256]}),
+			compressed("gzip", "gzip", answer{body: "short", chunked: true}),
+			compressed("gzip", "gzip", answer{body: strings.Repeat(longText, 500)}),
+			compressed("gzip", "gzip", answer{status: 403}),
+			compressed("gzip", "gzip", answer{status: 404}),
+			compressed("gzip", "", answer{status: 201}),
+			compressed("gzip", "", answer{status: 206}),
+			compressed("gzip", "", answer{status: 500}),
+			overHTTP10(compressed("gzip", "", answer{})), head, twice,
+		}})
+}
+
+var brotliDecoder = map[string]func(io.Reader) io.Reader{
+	"br": func(r io.Reader) io.Reader { return brotli.NewReader(r) }}
+
+func TestBrotliComesBeforeGzip(t *testing.T) {
+	compare(t, installation{decoders: brotliDecoder,
+		keys: map[string]string{"use-gzip": "true", "gzip-types": "*", "enable-brotli": "true", "brotli-level": "11",
+			"brotli-types": "text/plain", "brotli-min-length": "50"},
+		nginx: directives{
+			http: gzipOn + "gzip_types *; brotli on; brotli_comp_level 11; brotli_types text/plain; brotli_min_length 50;"},
+		requests: []request{
+			compressed("gzip, br", "br", withHeader(`ETag: "1"`, "Accept-Ranges: bytes")),
+			compressed("br", "br", withHeader("Content-Type: text/html")),
+			compressed("gzip, br;q=0", "gzip", answer{}),
+			compressed("gzip, br", "gzip", withHeader("Content-Type: text/event-stream")),
+			compressed("gzip, br", "br", answer{body: longText[:50]}),
+			compressed("gzip, br", "", answer{body: longText[:49]}),
+			overHTTP10(compressed("gzip, br", "br", answer{})),
+		}})
+}
+
+func TestBrotliAlone(t *testing.T) {
+	compare(t, installation{decoders: brotliDecoder, keys: map[string]string{"enable-brotli": "true"},
+		nginx:    directives{http: "brotli on; brotli_types text/plain;"},
+		differs:  differences{"header Vary": "without it, a cache gives brotli to clients that cannot read it"},
+		requests: []request{compressed("gzip, br", "br", answer{}), compressed("gzip", "", answer{})}})
+}
+
+func TestInstructionsForNginxAreRemoved(t *testing.T) {
+	compare(t, installation{requests: []request{
+		{url: "http://app.test/", answers: answers{"web": withHeader("X-Accel-Buffering: no", "X-Accel-Expires: 1",
+			"X-Accel-Limit-Rate: 1000000", "X-Pad: 1", "X-Accel-Other: stays")},
+			expect: outcome{"header X-Accel-Buffering": "", "header X-Accel-Other": "stays"}},
+		{url: "http://app.test/", answers: answers{"web": withHeader("X-Accel-Charset: koi8-r")},
+			differs: differences{"header Content-Type": "nginx adds the character set"}},
+		{url: "http://app.test/", answers: answers{"web": {header: []string{"X-Accel-Redirect: /file"}, then: &answer{}}},
+			expect:  outcome{"web#2 request": "GET /file HTTP/1.1"},
+			differs: differences{"web#2 *": "minato does not follow it"}},
+	}})
+}
