@@ -20,7 +20,7 @@ func compressBody(x *exchange) {
 	c, res, asked := x.class.Compression, &x.response, x.in.Header
 	brotli, gzip := covers(c.Brotli, res), covers(c.Gzip, res)
 	if (brotli || gzip) && !res.Header.Lists("Vary", "Accept-Encoding") {
-		res.Header.Add("Vary", "Accept-Encoding")
+		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})
 	}
 	if brotli && x.encode(compress.Brotli, c.Brotli.Level) || !gzip || x.in.Protocol == "HTTP/1.0" {
 		return
