@@ -79,7 +79,7 @@ func TestWsgirefGetsWholeBodiesWhileAnUploadStalls(t *testing.T) {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://x/", body)
 		req.ContentLength = int64(len(slow))
 		req.Header.Set("Expect", "100-continue")
-		client.Transport.(*http.Transport).ExpectContinueTimeout = wait // so that the proxy is reading after the first write
+		client.Transport.(*http.Transport).ExpectContinueTimeout = wait // the first write waits until the proxy reads
 		stalled := make(chan string, 1)
 		go func() {
 			res, err := client.Do(req)

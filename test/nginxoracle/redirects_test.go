@@ -54,8 +54,10 @@ func TestRedirectsAndCookiesOfBackends(t *testing.T) {
 			}},
 		"cookies with expressions and quotes": {flags: unvalidated,
 			annotations: values{"proxy-cookie-domain": `~^(\w+)\.inner$ $1.$host`, "proxy-cookie-path": `/ "/; Secure"`},
-			nginx:       directives{location: `proxy_cookie_domain ~^(\w+)\.inner$ $1.$host; proxy_cookie_path / "/; Secure";`},
-			requests:    []request{changed("Set-Cookie: a=b; Domain=x.INNER; Path=/", "a=b; Domain=x.app.test; Path=/; Secure")}},
+			nginx: directives{
+				location: `proxy_cookie_domain ~^(\w+)\.inner$ $1.$host; proxy_cookie_path / "/; Secure";`},
+			requests: []request{
+				changed("Set-Cookie: a=b; Domain=x.INNER; Path=/", "a=b; Domain=x.app.test; Path=/; Secure")}},
 	} {
 		t.Run(name, func(t *testing.T) { compare(t, c) })
 	}

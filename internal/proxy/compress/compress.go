@@ -26,10 +26,10 @@ const (
 func (c Coding) String() string { return [...]string{"gzip", "br"}[c] }
 
 // limits returns the highest level, and how many encoders may run at once. One for gzip has about 1 MB, and one for
-// brotli up to 4 MB. Higher levels of brotli would need up to ten times as much.
+// brotli up to 3 MB. Higher levels of brotli would need several times as much.
 func (c Coding) limits() (level int, running int32) {
 	if c == Brotli {
-		return 6, 8
+		return 6, 16
 	}
 	return gzip.BestCompression, 32
 }

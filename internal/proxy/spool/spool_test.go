@@ -36,17 +36,17 @@ func TestABodyHasAllThatWasRead(t *testing.T) {
 		size, memory int
 		filed, full  bool
 	}{
-		"empty":                          {limits: roomy},
-		"less than a block":              {limits: roomy, size: blockSize - 1},
-		"a block":                        {limits: roomy, size: blockSize, filed: true},
-		"in memory":                      {limits: roomy, size: 2 * mb, memory: 2 * mb},
-		"in memory and in a file":        {limits: roomy, size: 2*mb + 7, memory: 100_000, filed: true},
-		"the process has no memory left": {limits: Limits{Memory: 4 * blockSize, Spare: 1}, size: mb, memory: mb, filed: true},
-		"beyond the limit for the disk":  {limits: Limits{Disk: 2 * mb, Spare: 1}, size: 2 * mb, filed: true, full: true},
-		"small without a folder":         {limits: roomy, noFolder: true, size: mb},
-		"large without a folder":         {limits: roomy, noFolder: true, size: 2 * mb, full: true},
-		"small on a full disk":           {limits: Limits{Spare: math.MaxInt64}, size: mb},
-		"large on a full disk":           {limits: Limits{Spare: math.MaxInt64}, size: 2 * mb, full: true},
+		"empty":                         {limits: roomy},
+		"less than a block":             {limits: roomy, size: blockSize - 1},
+		"a block":                       {limits: roomy, size: blockSize, filed: true},
+		"in memory":                     {limits: roomy, size: 2 * mb, memory: 2 * mb},
+		"in memory and in a file":       {limits: roomy, size: 2*mb + 7, memory: 100_000, filed: true},
+		"beyond the limit for memory":   {limits: Limits{Memory: mb, Spare: 1}, size: mb, memory: mb, filed: true},
+		"beyond the limit for the disk": {limits: Limits{Disk: 2 * mb, Spare: 1}, size: 2 * mb, filed: true, full: true},
+		"small without a folder":        {limits: roomy, noFolder: true, size: mb},
+		"large without a folder":        {limits: roomy, noFolder: true, size: 2 * mb, full: true},
+		"small on a full disk":          {limits: Limits{Spare: math.MaxInt64}, size: mb},
+		"large on a full disk":          {limits: Limits{Spare: math.MaxInt64}, size: 2 * mb, full: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			folder := t.TempDir()

@@ -17,16 +17,18 @@ func TestProxying(t *testing.T) {
 		annotations   values
 		want, problem string
 	}{
-		"minato streams":                  {annotations: values{"client-body-buffer-size": "1m"}},
-		"minato buffers on request":       {annotations: values{buffering: "on", "client-body-buffer-size": "1k"}, want: "buffer=1024"},
+		"minato streams": {annotations: values{"client-body-buffer-size": "1m"}},
+		"minato buffers on request": {annotations: values{buffering: "on", "client-body-buffer-size": "1k"},
+			want: "buffer=1024"},
 		"a class buffers without a limit": {class: class(nil), want: "buffer=0"},
 		"an Ingress of a class streams":   {class: class(nil), annotations: values{buffering: "off"}},
 		"a whole class streams":           {class: class(values{buffering: "off"})},
 		"a class has a size":              {class: class(values{"client-body-buffer-size": "2k"}), want: "buffer=2048"},
 
-		"variables": {annotations: values{from: "http://a/", to: "$scheme://b/"}, want: "proxyRedirect=http://a/->${scheme}://b/"},
-		"off":       {annotations: values{from: "off", to: "/"}},
-		"default":   {annotations: values{from: "default"}, want: "proxyRedirect=http://upstream_balancer/->/"},
+		"variables": {annotations: values{from: "http://a/", to: "$scheme://b/"},
+			want: "proxyRedirect=http://a/->${scheme}://b/"},
+		"off":     {annotations: values{from: "off", to: "/"}},
+		"default": {annotations: values{from: "default"}, want: "proxyRedirect=http://upstream_balancer/->/"},
 		"no new value": {annotations: values{from: "http://a/"}, want: "proxyRedirect=http://upstream_balancer/->/",
 			problem: "without proxy-redirect-to"},
 		"an unknown variable": {annotations: values{from: "a", to: "$nothing"}, problem: "$nothing is not known"},

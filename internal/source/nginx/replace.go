@@ -21,7 +21,7 @@ func (r *reader) replacements() {
 	p := &r.Policy.Proxying
 	switch from, to := r.validated("proxy-redirect-from"), r.validated("proxy-redirect-to"); {
 	case from == "" || from == "off":
-	case from == "default" || to == "" || to == "off": // nginx's default is the name that ingress-nginx gives all backends
+	case from == "default" || to == "" || to == "off": // the address that ingress-nginx gives all backends
 		scheme := "http"
 		if r.Policy.Upstream.Protocol.TLS() {
 			scheme = "https"
