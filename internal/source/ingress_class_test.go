@@ -203,3 +203,18 @@ func TestACanaryWeightAboveTheTotalIsAllRequests(t *testing.T) {
 		t.Errorf("%v, with the problems %v", n.Canary, n.Problems)
 	}
 }
+
+func TestAnIngressFollowsTheSecretOfAnAnnotationWithAnotherPrefix(t *testing.T) {
+	b := adoption{flags: "--annotations-prefix=edge.test",
+		annotations: keys{"edge.test/auth-type": "basic", "edge.test/auth-secret": "users"}}.build(t)
+	if !b.Current().Ingress(site).Protection.Wanted() {
+		t.Error("it is open without the Secret")
+	}
+	b.Update(func(b *source.Batch) {
+		b.Passwords.Set(source.Passwords(&corev1.Secret{Data: map[string][]byte{"auth": []byte("ada:{PLAIN}secret")},
+			ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
+	})
+	if i := b.Current().Ingress(site); i.Protection.Wanted() || !i.Policy.Access.Basic.Passwords.Match("ada", "secret") {
+		t.Errorf("with the Secret: %v", i.Protection)
+	}
+}

@@ -20,11 +20,14 @@ func (w *world) commitIngresses(e *model.Edit) {
 	}
 	e.SetDefaultCertificate(w.defaultCertificate())
 	for name := range w.staleIngresses() {
-		if i := w.Ingresses.known[name]; i != nil {
-			e.SetIngress(w.joinOrClose(i))
+		i := w.Ingresses.known[name]
+		if i != nil {
+			i = w.joinOrClose(i)
+			e.SetIngress(i)
 		} else {
 			e.DeleteIngress(name)
 		}
+		w.adopted.set(name, i)
 	}
 	e.SetControllers(w.takenOver())
 	if !w.ingressesKnown && w.referencesRead() {
@@ -43,6 +46,7 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 	addReferrers := func(kind referenceKind, names iter.Seq[model.ObjectName]) {
 		for name := range names {
 			maps.Copy(stale, w.referrers[reference{kind, name}])
+			maps.Copy(stale, w.adopted.referrers[reference{kind, name}])
 		}
 	}
 	classes, secrets := w.IngressClasses.changes(), w.Secrets.changes()

@@ -65,3 +65,23 @@ func (r referrers) replace(old, now *model.Ingress) {
 		r[to][now.Name] = struct{}{}
 	}
 }
+
+// adopted has the references of Ingresses as a class that was taken over reads them. Its settings, such as another
+// prefix of annotations, can add some.
+type adopted struct {
+	referrers referrers
+	joined    map[model.IngressName]*model.Ingress
+}
+
+func newAdopted() adopted { return adopted{referrers{}, map[model.IngressName]*model.Ingress{}} }
+
+// set records an Ingress after it is joined; nil if it is gone.
+func (a adopted) set(name model.IngressName, i *model.Ingress) {
+	if i != nil && i.Controller == nil {
+		i = nil
+	}
+	a.referrers.replace(a.joined[name], i)
+	if a.joined[name] = i; i == nil {
+		delete(a.joined, name)
+	}
+}

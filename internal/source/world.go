@@ -24,6 +24,7 @@ type world struct {
 
 	gateways       *gateway.Graph
 	referrers      referrers
+	adopted        adopted
 	ingressesKnown bool // with everything that they refer to
 
 	unjoined map[model.IngressName]model.SetAside // Ingresses for which joinIngress panicked
@@ -42,7 +43,7 @@ func newWorld() world {
 	return world{Batch: newBatch(), services: map[model.ServiceName]*record{}, claims: newClaims(), names: interner{},
 		unjoined: map[model.IngressName]model.SetAside{}, agents: agents{live: map[string]int{}}, machines: newMachines(),
 		custom:    customPools{pools: accepted[*PoolObject]{}, advertisements: accepted[*AdvertisementObject]{}},
-		referrers: referrers{}, gateways: gateway.NewGraph(), sharers: newSharers()}
+		referrers: referrers{}, adopted: newAdopted(), gateways: gateway.NewGraph(), sharers: newSharers()}
 }
 
 // complete reports whether every kind of object was read that the first snapshot needs.
