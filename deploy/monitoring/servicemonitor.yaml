@@ -28,3 +28,5 @@ spec:
     relabelings:
     - {sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: node}
     - {replacement: minato-agent, targetLabel: job} # the dashboard asks for this job
+    metricRelabelings: # ingress-nginx.yaml scrapes these, and they must not count twice
+    - {sourceLabels: [__name__], regex: nginx_ingress_controller_.*, action: drop}

@@ -73,7 +73,7 @@ func (c installation) run(t *testing.T) (problems []string) {
 	for n, r := range c.requests {
 		title, seen := fmt.Sprintf("request %d (%s)", n+1, r), map[string]bool{}
 		want, got := nginx.send(t, r), minato.send(t, r)
-		removeSignatures(want, got)
+		ownPage := removeSignatures(want, got)
 		for _, field := range slices.Sorted(maps.Keys(r.expect)) {
 			if want[field] != r.expect[field] {
 				problems = append(problems, fmt.Sprintf("%s: %s: nginx has %q, but the case expects %q", title, field,
@@ -87,7 +87,8 @@ func (c installation) run(t *testing.T) (problems []string) {
 		maps.Copy(both, got)
 		for _, field := range slices.Sorted(maps.Keys(both)) {
 			if a, b := want.show(field), got.show(field); want[field] != got[field] || a != b {
-				if !r.differs.allow(field, seen) && !c.differs.allow(field, seenInCase) {
+				if !r.differs.allow(field, seen) && !c.differs.allow(field, seenInCase) &&
+					!(ownPage && field == "header X-Content-Type-Options" && want[field] == "") {
 					problems = append(problems, fmt.Sprintf("%s: %s: nginx has %s, minato has %s", title, field, a, b))
 				}
 			}
@@ -100,9 +101,10 @@ func (c installation) run(t *testing.T) (problems []string) {
 	return append(problems, c.differs.gone("the case", seenInCase)...)
 }
 
-// removeSignatures removes the differences that all cases have.
-func removeSignatures(nginx, minato outcome) {
-	if strings.Contains(nginx["body"], "<center>nginx</center>") { // minato's own pages have other words
+// removeSignatures removes the differences that all cases have. It reports whether nginx has sent a page of its own,
+// in place of which minato has a plain text that browsers must not take for anything else.
+func removeSignatures(nginx, minato outcome) (ownPage bool) {
+	if ownPage = strings.Contains(nginx["body"], "<center>nginx</center>"); ownPage {
 		for _, field := range []string{"body", "header Content-Length", "header Content-Type"} {
 			delete(nginx, field)
 			delete(minato, field)
@@ -112,6 +114,7 @@ func removeSignatures(nginx, minato outcome) {
 		return field == "header Server" && value == "minato" && nginx[field] == "" || // ingress-nginx hides its name
 			strings.HasSuffix(field, " header X-Minato-Passes") // by which minato finds loops
 	})
+	return ownPage
 }
 
 func (o outcome) show(field string) string {

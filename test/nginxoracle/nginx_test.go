@@ -23,6 +23,7 @@ import (
 // name in its block; `set` and `proxy_set_header` replace that for the same variable or header.
 type directives struct {
 	http      string
+	without   string // a default of the http block that is left out
 	listen    string // further parameters of all ports, such as proxy_protocol
 	server    string // for app.test
 	location  string // "/" of app.test, which leads to the Service web
@@ -146,12 +147,15 @@ func (l location) String() string {
 }
 
 func (c installation) nginxConfig(objects cluster) string {
-	d := c.nginx
+	d, defaults := c.nginx, httpDefaults
+	if d.without != "" {
+		defaults = strings.Replace(defaults, d.without+"\n", "", 1)
+	}
 	var text strings.Builder
 	text.WriteString(`load_module /usr/lib/nginx/modules/ngx_http_headers_more_filter_module.so;
 load_module /usr/lib/nginx/modules/ngx_http_brotli_filter_module.so;
 daemon off; master_process off; user root; pid pid; error_log stderr; events {}
-http {` + variableMaps + withDefaults(httpDefaults, d.http))
+http {` + variableMaps + withDefaults(defaults, d.http))
 	for n, service := range objects.pods {
 		fmt.Fprintf(&text, "upstream %s { server %s:%d max_fails=0; }\n", upstreamName(service), podAddr(n),
 			portOf(service))
