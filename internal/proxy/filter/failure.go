@@ -68,6 +68,6 @@ func (x *exchange) describeFailure() {
 		{"X-Namespace", x.value("namespace")}, {"X-Ingress-Name", x.value("ingress_name")},
 		{"X-Service-Name", x.value("service_name")}, {"X-Service-Port", x.value("service_port")},
 	} {
-		x.out.Header.Set(f[0], f[1])
+		replace(&x.out.Header, f[0], f[1])
 	}
 }
