@@ -70,7 +70,9 @@ func TestGzip(t *testing.T) {
 		nginx: directives{http: gzipOn + `gzip_types text/plain application/json; gzip_disable "old.*browser";`},
 		requests: []request{
 			compressed("gzip", "gzip", withHeader(`ETag: "1"`, "Accept-Ranges: bytes", "Vary: Origin")),
-			compressed("deflate, GZIP;q=0.1, br", "gzip", withHeader(`ETag: W/"1"`, "Content-Type: text/HTML; a=b")),
+			compressed("deflate, GZIP;q=0.1, br", "gzip", withHeader(`ETag: W/"1"`)),
+			compressed("gzip", "gzip", withHeader("Content-Type: text/HTML; Charset=utf-8; a=b")),
+			compressed("gzip", "", withHeader("Content-Type: text/plain; version=0.0.4; charset=utf-8")),
 			compressed("gzip", "gzip", withHeader("ETag: unquoted", "Cache-Control: no-transform"), "Via: 1.1 cache"),
 			compressed("gzip;q=0", "", withHeader(`ETag: "1"`, "Accept-Ranges: bytes")),
 			compressed("gzip; q=0.000, br", "", answer{}),

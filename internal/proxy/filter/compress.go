@@ -44,9 +44,10 @@ func covers(e *model.Encoding, res *message.Response) bool {
 	if e == nil || res.Body.Length != message.Unknown && res.Body.Length < e.MinLength {
 		return false
 	}
-	kind, _, _ := strings.Cut(res.Header.Get("Content-Type"), ";")
-	kind = strings.TrimSpace(kind)
-	return slices.ContainsFunc(e.Types, func(t string) bool { return t == "*" || strings.EqualFold(t, kind) })
+	kind, parameters, has := strings.Cut(res.Header.Get("Content-Type"), ";")
+	name, _, _ := strings.Cut(strings.TrimSpace(parameters), "=")
+	known := !has || strings.EqualFold(name, "charset") // nginx takes other parameters for a part of the type
+	return slices.ContainsFunc(e.Types, func(t string) bool { return t == "*" || known && strings.EqualFold(t, kind) })
 }
 
 // encode compresses the response if the client accepts the coding, and an encoder is free.
