@@ -78,7 +78,7 @@ func TestVerdictsAboutProtection(t *testing.T) {
 		{objects: all{site, config("whitelist-source-range", office)}, want: Works,
 			says: "keys protect Ingresses: whitelist-source-range"},
 		{objects: all{site, config("enable-modsecurity", "true")}, want: Closed, says: "enable-modsecurity"},
-		{objects: all{site, config("use-geoip2", "true")}, want: Works, says: "have no effect: use-geoip2"},
+		{objects: all{site, config("worker-processes", "2")}, want: Works, says: "have no effect: worker-processes"},
 		{objects: all{site, config("use-forwarded-headers", "true")}, want: Works, says: "use-forwarded-headers of"},
 		{objects: all{onSite("shop", "site", "/", "allowlist-source-range", office), config("use-forwarded-headers", "true")},
 			want: Differs, says: "start minato with --trusted-proxies"},
