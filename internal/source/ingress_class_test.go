@@ -82,6 +82,8 @@ func TestAnAnnotationComesBeforeTheConfigMapAndThatBeforeADefault(t *testing.T) 
 		{adoption{data: keys{size: "3k"}, annotations: keys{nginx + size: "4k"}}, "open maxBody=4096"},
 		{adoption{data: keys{size: "3k"}, annotations: keys{nginx + size: "0"}}, "open"},
 		{adoption{data: keys{timeout: "120"}, annotations: keys{nginx + timeout: "300s"}}, "open readTimeout=2m0s"},
+		{adoption{data: keys{"upstream-hash-by": "$host$client_ip"}}, "open hashBy=${host}-"},
+		{adoption{data: keys{"upstream-hash-by": "$geoip2_city"}}, "open"},
 	} {
 		if got := c.outcome(t); got != c.want {
 			t.Errorf("%+v: %q, want %q", c.adoption, got, c.want)

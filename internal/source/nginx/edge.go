@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"minato/internal/model"
@@ -61,7 +62,16 @@ func (r *reader) headerName(name, otherwise string) string {
 // readHeaders reads the changes of headers for all requests.
 func (g *Global) readHeaders(keys *reader) {
 	h := &g.Headers
-	h.HSTS = fmt.Sprint("max-age=", keys.number("hsts-max-age", 1<<31-1, 365*24*3600))
+	const year = "31536000"
+	age := cmp.Or(keys.text("hsts-max-age"), year)
+	switch _, err := strconv.ParseUint(age, 10, 64); {
+	case !headerValue.MatchString(age):
+		keys.problem("hsts-max-age", "write a number of seconds")
+		age = year
+	case err != nil: // Helm writes 3.14496e+07 for a number without quotes
+		keys.hint("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
+	}
+	h.HSTS = "max-age=" + age
 	if keys.flagOr("hsts-include-subdomains", true) {
 		h.HSTS += "; includeSubDomains"
 	}

@@ -1,6 +1,7 @@
 package nginx
 
 import (
+	"fmt"
 	"math"
 	"net/http"
 	"net/url"
@@ -143,12 +144,40 @@ func (r *reader) backends() {
 	case strings.Contains(conditions, "http_") || strings.Contains(conditions, "non_idempotent"):
 		r.problem("proxy-next-upstream", "minato tries another backend only if one cannot be reached or does not answer")
 	}
-	if r.Policy.HashBy = r.variables("upstream-hash-by"); r.flag("upstream-hash-by-subset") {
+	if r.Policy.HashBy = r.hashBy(); r.flag("upstream-hash-by-subset") {
 		r.problem("upstream-hash-by-subset", "minato chooses a single backend for each text")
 	}
 	r.satisfied("upstream-hash-by-subset-size")
 	r.option("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
 	r.satisfied("service-upstream")                 // the backends of a Service are those behind its ClusterIP
+}
+
+// nginxVariable matches the names that the modules of ingress-nginx may define.
+var nginxVariable = regexp.MustCompile(`^(binary|body|bytes|connection|content|document|geoip2?|gzip|hostname|https?|` +
+	`invalid|limit|msec|nginx|opentelemetry|pass|pid|pipe|proxy|realip|remote|request|sent|server|ssl|status|tcpinfo|time|` +
+	`upstream)(_|$)`)
+
+// hashBy reads the text that chooses a backend. ingress-nginx takes a variable that nobody defines as empty.
+func (r *reader) hashBy() model.Text {
+	const name = "upstream-hash-by"
+	text := r.text(name)
+	if _, err := r.parse(text); err == nil || r.class == nil {
+		return r.variables(name)
+	}
+	snippets := fmt.Sprint(r.class.data["http-snippet"], r.class.data["server-snippet"], r.class.data["location-snippet"],
+		r.annotations[Prefix+"server-snippet"], r.annotations[Prefix+"configuration-snippet"])
+	by, err := r.parse(variable.ReplaceAllStringFunc(text, func(v string) string {
+		word := strings.Trim(v, "${}")
+		if _, err := r.parse(v); err == nil || nginxVariable.MatchString(word) || strings.Contains(snippets, word) {
+			return v
+		}
+		r.hint(name, "there is no variable %s, so it is the same for all requests", v)
+		return "-"
+	}))
+	if err != nil {
+		r.problem(name, "%v", err)
+	}
+	return by
 }
 
 func (r *reader) headers() {
