@@ -1,0 +1,68 @@
+package nginx
+
+import (
+	"crypto/tls"
+	"os/exec"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"minato/internal/model"
+)
+
+func TestListsOfCiphersMeanTheSameAsInOpenSSL(t *testing.T) {
+	for _, list := range []string{
+		"HIGH:!aNULL:!MD5", "DEFAULT", "EECDH+AESGCM:EDH+AESGCM", "ALL:!SHA1:!CHACHA20", "AES256+EECDH:!aECDSA", "RSA",
+		"ECDHE+aRSA:+AES128:@STRENGTH", "ALL:-AES128:AESGCM", "ALL:!AES128:AESGCM", "ECDSA:!SHA256:!SHA384", "TLSv1.2",
+		"ECDHE-RSA-AES128-GCM-SHA256:AES128-SHA", "kEECDH:!TLSv1", "ECDH+AES:!CBC", "ALL:!RSA:!SSLv3",
+		"ALL:!aNULL:!EXPORT56:RC4+RSA:+HIGH:+MEDIUM:+LOW:+SSLv2:+EXP",
+	} {
+		out, err := exec.Command("openssl", "ciphers", list).Output()
+		if err != nil {
+			t.Fatalf("openssl ciphers %s: %v", list, err)
+		}
+		var want model.Suites
+		for i, suite := range model.KnownSuites {
+			if slices.Contains(strings.Split(strings.TrimSpace(string(out)), ":"), suite.Name) {
+				want |= 1 << i
+			}
+		}
+		r := reader{annotations: map[string]string{Prefix + "list": list}, Settings: Settings{Read: map[string]bool{}}}
+		if got := r.suites("list", model.BackendSuites); got != want {
+			t.Errorf("%s: %010b, want %010b", list, got, want)
+		}
+	}
+}
+
+func TestKeysAboutTLS(t *testing.T) {
+	type is = model.Handshake
+	for _, c := range []struct {
+		key, value string
+		want       model.Handshake
+		says       string // a part of its problem, or its name if it has no effect
+	}{
+		{"ssl-protocols", "TLSv1.2 TLSv1.3", is{}, ""},
+		{"ssl-protocols", "TLSv1.3", is{Versions: model.OnlyTLS13}, ""},
+		{"ssl-protocols", "TLSv1 TLSv1.1 TLSv1.2", is{Versions: model.OnlyTLS12}, "no version before TLS 1.2"},
+		{"ssl-ciphers", "ECDHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES128-GCM-SHA256", is{Suites: 1 << 1}, ""},
+		{"ssl-ciphers", "ECDHE-RSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-SHA", is{Suites: 1 << 1},
+			"without ECDHE-RSA-AES128-SHA"},
+		{"ssl-ciphers", "AES128-SHA", is{}, "supports none"},
+		{"ssl-ecdh-curve", "auto", is{}, ""},
+		{"ssl-ecdh-curve", "X448:prime256v1", is{Curves: []tls.CurveID{tls.CurveP256}}, "without X448"},
+		{"ssl-session-tickets", "true", is{}, ""},
+		{"ssl-session-tickets", "false", is{NoTickets: true}, ""},
+		{"ssl-session-cache", "false", is{NoTickets: true}, ""},
+		{"ssl-reject-handshake", "true", is{RejectUnknown: true}, ""},
+		{"enable-ocsp", "false", is{}, ""},
+		{"enable-ocsp", "true", is{}, "enable-ocsp"},
+		{"ssl-dh-param", "default/dh", is{}, "ssl-dh-param"},
+	} {
+		g := ReadConfigMap(model.ObjectName{Name: "m"}, map[string]string{c.key: c.value})
+		said := strings.Join(slices.Concat(g.Problems, g.Ignored, g.Closed.All), " ")
+		if !reflect.DeepEqual(g.TLS.Handshake, c.want) || !strings.Contains(said, c.says) || c.says == "" && said != "" {
+			t.Errorf("%s %q: %+v, %q", c.key, c.value, g.TLS.Handshake, said)
+		}
+	}
+}
