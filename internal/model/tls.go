@@ -3,8 +3,10 @@ package model
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"unique"
 )
 
@@ -99,6 +101,14 @@ func (r BackendTLSRef) Get() (b BackendTLS, ok bool) {
 		return b, false
 	}
 	return r.handle.Value(), true
+}
+
+// Compare gives an order that agrees with ==. A handle is printed as the address of its content.
+func (r BackendTLSRef) Compare(o BackendTLSRef) int {
+	if r == o {
+		return 0
+	}
+	return strings.Compare(fmt.Sprint(r.handle), fmt.Sprint(o.handle))
 }
 
 // attributes lists the parts that are set, for people.

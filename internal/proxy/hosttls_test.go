@@ -3,6 +3,7 @@ package proxy
 import (
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -40,7 +41,7 @@ func caSecret(ca *model.Certificate) string {
 
 // startClasses has the class minato, and has taken over the class nginx.
 func startClasses(t *testing.T, keys map[string]string, documents ...string) *site {
-	s := startSite(t, nil)
+	s := startSite(t, func(c *Config) { c.LogWriter = io.Discard })
 	s.builder.Update(func(b *source.Batch) {
 		b.Policy.TakeOverClass = "nginx"
 		for key, value := range keys {
@@ -95,8 +96,9 @@ func TestTheServerForAuthenticationIsToldOfTheCertificate(t *testing.T) {
 	auth := backend(t, func(_ http.ResponseWriter, r *http.Request) {
 		told.Store(fmt.Sprint(r.Header["Ssl-Client-Verify"], r.Header["Ssl-Client-Cert"]))
 	})
-	s := startClasses(t, nil, serviceAt("a", saying(t, "a")), caSecret(own), tlsIngress("a", "nginx", "x",
-		askForCertificates, "auth-tls-verify-client=optional", "auth-url=http://"+auth))
+	s := startClasses(t, nil, serviceAt("a", saying(t, "a")), serviceAt("auth", auth), caSecret(own),
+		tlsIngress("a", "nginx", "x", askForCertificates, "auth-tls-verify-client=optional",
+			"auth-url=http://auth.default.svc/"))
 	for c, want := range map[*model.Certificate]string{own: "[SUCCESS] []", nil: "[NONE] []"} {
 		begins(t, want, askOver(s.dialTLS(t, "x", c, nil), "x\r\nssl-client-verify: SUCCESS\r\nssl-client-cert: c"), "200")
 		if got := told.Load(); got != want {

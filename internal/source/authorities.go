@@ -121,7 +121,7 @@ func (w *world) joinClientCAs(i *model.Ingress) {
 	var err error
 	if a.Authorities, _, err = w.authoritiesFor(i, a.Secret); err != nil {
 		closeForSecret(i, "auth-tls-secret", a.Secret, err)
-		i.Protection.Hosts = true
+		i.Protection.Hosts, i.Policy.TLS.Clients = true, nil
 	}
 }
 
