@@ -155,7 +155,8 @@ func (n PoolName) Compare(o PoolName) int {
 	a, b := n.Upstream, o.Upstream
 	return cmp.Or(cmp.Compare(n.Port, o.Port), cmp.Compare(n.PortName, o.PortName), cmp.Compare(a.Protocol, b.Protocol),
 		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.Connect, b.Connect), cmp.Compare(a.Read, b.Read),
-		cmp.Compare(a.Send, b.Send), comparePointers(a.Trust, b.Trust), comparePointers(a.Client, b.Client))
+		cmp.Compare(a.Send, b.Send), comparePointers(a.Trust, b.Trust), comparePointers(a.Client, b.Client),
+		a.TLS.Compare(b.TLS))
 }
 
 // comparePointers gives an order that agrees with ==, which one by content would not.
