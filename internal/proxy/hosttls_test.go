@@ -107,6 +107,13 @@ func TestTheServerForAuthenticationIsToldOfTheCertificate(t *testing.T) {
 	}
 }
 
+func TestAServerNameCannotEndAHeader(t *testing.T) {
+	told := backend(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Header.Get("X-Name")) })
+	s := startClasses(t, nil, serviceAt("a", told),
+		tlsIngress("a", "minato", "x", "configuration-snippet=proxy_set_header X-Name $ssl_server_name;"))
+	begins(t, "the backend", askOver(s.dialTLS(t, "a\r\nb", nil, nil), "x"), "200 a%0D%0Ab")
+}
+
 func TestSettingsForTLSStayInTheirClass(t *testing.T) {
 	s := startClasses(t, map[string]string{"ssl-protocols": "TLSv1.3", "ssl-session-tickets": "false"},
 		serviceAt("a", saying(t, "a")), serviceAt("b", saying(t, "b")),

@@ -23,8 +23,8 @@ func (x *exchange) tlsValue(name string) string {
 		return strings.Replace(tls.VersionName(s.Version), " ", "v", 1)
 	case name == "cipher":
 		return suiteName(s.Suite)
-	case name == "server_name":
-		return x.in.Conn.ServerName
+	case name == "server_name": // a client can write any bytes there, such as the end of a header
+		return escapeArgument(x.in.Conn.ServerName, "")
 	case name == "session_reused" && s.Resumed:
 		return "r"
 	case name == "session_reused":

@@ -39,7 +39,7 @@ func (h *host) addSecurity(all []*model.Ingress) {
 }
 
 func (h *host) reachesAll(i *model.Ingress) bool {
-	return !slices.ContainsFunc(h.all(), func(r *rule) bool { return !h.reaches(i, r) })
+	return h.name != "" || !slices.ContainsFunc(h.all(), func(r *rule) bool { return !h.reaches(i, r) })
 }
 
 // clientAuth returns the settings for the client certificates of the host; nil if it has none.
