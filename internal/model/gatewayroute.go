@@ -140,6 +140,12 @@ type Retry struct {
 	Attempts int   // after the first one
 	Codes    []int // of responses
 	Backoff  time.Duration
+
+	// Nginx follows proxy-next-upstream, which the remaining fields describe, in place of the Gateway API.
+	Nginx                bool
+	AnyMethod            bool          // POST, PATCH and LOCK are also sent a second time
+	NoErrors, NoTimeouts bool          // these failures end the request
+	Within               time.Duration // after which no attempt begins; 0: no limit
 }
 
 // BackendPolicy is a BackendTLSPolicy.

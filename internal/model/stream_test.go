@@ -31,7 +31,8 @@ func TestStreamTargetsAreStable(t *testing.T) {
 	alone := []*Controller{{Class: "nginx", Streams: []Stream{ssh}}}
 	more := []*Controller{{Class: "nginx", Streams: []Stream{{Protocol: TCP, Port: 21}, ssh, {Protocol: UDP, Port: 22}}},
 		{Class: "internal", Streams: []Stream{ssh}}}
-	if before, after := StreamTarget(alone, "nginx", ssh, false), StreamTarget(more, "nginx", ssh, false); before != after {
+	before, after := StreamTarget(alone, "nginx", ssh, false), StreamTarget(more, "nginx", ssh, false)
+	if before != after {
 		t.Errorf("other streams move the target from %d to %d", before, after)
 	}
 	if at := StreamTarget(nil, "nginx", ssh, true); at != 22 {

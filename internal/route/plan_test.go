@@ -85,7 +85,7 @@ func TestBackendsThatCannotBeAreProblemsOfTheirIngress(t *testing.T) {
 	web := newService("web", "10.244.1.5")
 	web.Ports = append(web.Ports, model.Port{Name: "dns", Protocol: model.UDP, Port: 53})
 	alias := newService("alias")
-	alias.Type = model.TypeExternalName
+	alias.Type, alias.ExternalName = model.TypeExternalName, "localhost"
 	for _, c := range []struct {
 		backend model.IngressBackend
 		want    string
@@ -99,7 +99,7 @@ func TestBackendsThatCannotBeAreProblemsOfTheirIngress(t *testing.T) {
 		{model.IngressBackend{Service: "gone", Port: 80},
 			"there is no Service default/gone, so requests for it get error 503; create it, or name another one"},
 		{model.IngressBackend{Service: "alias", Port: 80},
-			"Service default/alias has type ExternalName, which cannot be the backend of an Ingress; name a Service with a selector"},
+			`Service default/alias is a name for "localhost", which only the node itself may reach; give it another externalName`},
 		{model.IngressBackend{}, "requests get error 503, because only a Service can be a backend; name one"},
 	} {
 		bad, good := newIngress(t, "a", "bad.example.com Prefix / x"), newIngress(t, "b", "good.example.com Prefix / web")

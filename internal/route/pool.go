@@ -16,16 +16,22 @@ import (
 type Pool struct {
 	Name     table.PoolName
 	Backends []*model.Backend // for new requests, by address
+	External External         // takes their place for a Service of type ExternalName
 	LeftOut  []model.LeftOut
 	Verdict  model.Verdict // of model.Select
 	Problem  string        // why there are no backends, if a change of pods cannot help
 }
 
+// Ready reports whether requests have somewhere to go.
+func (p *Pool) Ready() bool { return len(p.Backends) > 0 || p.External != External{} }
+
 // planPool chooses the backends that the node's dataplane would use for the Service's ClusterIP, with its internal
 // traffic policy. A headless Service works too. With two IP families, the first one with backends counts, because both
 // have the same pods. A node without a name stands for a pod: it serves all nodes, so like ingress-nginx it uses the
 // backends of all.
-func planPool(n table.PoolName, s *model.Snapshot) *Pool {
+func planPool(n table.PoolName, s *model.Snapshot) *Pool { return planPoolFor(n, model.TCP, s) }
+
+func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *Pool {
 	p := &Pool{Name: n, Verdict: model.Reject}
 	svc := s.Service(n.Service)
 	switch {
@@ -37,17 +43,17 @@ func planPool(n table.PoolName, s *model.Snapshot) *Pool {
 			n.Service)
 		return p
 	case svc.Type == model.TypeExternalName:
-		p.Problem = fmt.Sprintf("Service %s has type ExternalName, which cannot be the backend of an Ingress; name a "+
-			"Service with a selector", n.Service)
+		p.planExternal(svc, protocol)
 		return p
 	}
-	port := findPort(svc, n)
+	port := findPort(svc, n, protocol)
 	if port == nil {
-		p.Problem = fmt.Sprintf("Service %s has no TCP %s; name one of its ports (%s)", n.Service, portText(n), portList(svc))
+		p.Problem = fmt.Sprintf("Service %s has no %s %s; name one of its ports (%s)", n.Service,
+			strings.ToUpper(protocol.String()), portText(n), portList(svc, protocol))
 		return p
 	}
 	for _, anyAddr := range families(svc) {
-		f := model.Frontend{Addr: netip.AddrPortFrom(anyAddr, port.Port), Protocol: model.TCP, Kind: model.ClusterIP,
+		f := model.Frontend{Addr: netip.AddrPortFrom(anyAddr, port.Port), Protocol: protocol, Kind: model.ClusterIP,
 			PortName: port.Name}
 		if s.Node != nil && s.Node.Name == "" {
 			f.Kind = model.LoadBalancer // no traffic policy applies to it from inside
@@ -98,9 +104,9 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 	return p
 }
 
-func findPort(svc *model.Service, n table.PoolName) *model.Port {
+func findPort(svc *model.Service, n table.PoolName, protocol model.Protocol) *model.Port {
 	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool {
-		return p.Protocol == model.TCP && (n.PortName != "" && p.Name == n.PortName ||
+		return p.Protocol == protocol && (n.PortName != "" && p.Name == n.PortName ||
 			n.PortName == "" && (p.Port == n.Port || n.Port == 0))
 	})
 	if i < 0 {
@@ -126,10 +132,10 @@ func portText(n table.PoolName) string {
 	return fmt.Sprintf("port %d", n.Port)
 }
 
-func portList(svc *model.Service) string {
+func portList(svc *model.Service, protocol model.Protocol) string {
 	var all []string
 	for _, p := range svc.Ports {
-		if p.Protocol == model.TCP {
+		if p.Protocol == protocol {
 			all = append(all, strings.TrimSpace(fmt.Sprintf("%d %s", p.Port, p.Name)))
 		}
 	}

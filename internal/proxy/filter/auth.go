@@ -13,11 +13,7 @@ import (
 
 // checkExternal asks the server of auth-url. Only a status from 200 to 299 lets the request in.
 func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
-	server := "http://"
-	if e.HTTPS {
-		server = "https://"
-	}
-	status, header, err := x.chain.auth.Ask(x.ctx, server+cmp.Or(e.Host, x.value("host")), authRequest(x, e))
+	status, header, err := askExternal(x, e)
 	if err != nil {
 		x.debug("ingress: authentication failed", err)
 		return &denial{status: http.StatusInternalServerError, text: "The server for authentication did not answer."}
@@ -35,6 +31,18 @@ func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 	return &denial{status: http.StatusInternalServerError, text: "The server for authentication has failed."}
 }
 
+func askExternal(x *exchange, e *model.ExternalAuth) (int, message.Header, error) {
+	server := "http://"
+	if e.HTTPS {
+		server = "https://"
+	}
+	server += cmp.Or(e.Host, x.value("host"))
+	if e.Cache != nil {
+		return x.chain.auth.AskCached(x.ctx, server, authRequest(x, e), authCacheKey(x, server, e.Cache))
+	}
+	return x.chain.auth.Ask(x.ctx, server, authRequest(x, e))
+}
+
 // authRequest returns the head of the request, with the headers that ingress-nginx adds.
 func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	r := &message.Request{Method: cmp.Or(e.Method, http.MethodGet), Header: slices.Clone(x.in.Header)}
@@ -45,12 +53,12 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	}
 	r.Header = slices.DeleteFunc(r.Header, func(f message.Field) bool {
 		// Some servers let in whoever writes a public path into X-Forwarded-Uri.
-		return unforwarded(f.Name) || strings.HasPrefix(strings.ToLower(f.Name), "x-forwarded-")
+		return x.withholds(f.Name) || strings.HasPrefix(strings.ToLower(dashes.Replace(f.Name)), "x-forwarded-")
 	})
 	for _, f := range [...][2]string{
 		{"X-Original-URL", x.scheme + "://" + x.in.Host + x.uri()}, {"X-Original-Method", x.in.Method},
-		{"X-Original-URI", x.uri()}, {"X-Real-IP", x.client}, {"X-Forwarded-For", x.client}, {"X-Scheme", x.scheme},
-		{"X-Auth-Request-Redirect", x.uri()},
+		{"X-Original-URI", x.uri()}, {"X-Real-IP", x.client}, {"X-Forwarded-For", x.forwardedFor()},
+		{"X-Scheme", x.scheme}, {"X-Auth-Request-Redirect", x.uri()}, {"X-Request-ID", x.requestID()},
 	} {
 		r.Header.Set(f[0], f[1])
 	}
@@ -58,10 +66,35 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 		r.Header.Set("X-Auth-Request-Redirect", e.Redirect.Expand(x.variable))
 	}
 	x.describeCertificate(&r.Header)
+	if x.class != nil {
+		askAsNginx(x, e, r)
+	}
 	for _, h := range e.Set {
-		r.Header.Set(h.Name, h.Value.Expand(x.variable))
+		if value := h.Value.Expand(x.variable); strings.EqualFold(h.Name, "Host") {
+			r.Host = value
+		} else {
+			replace(&r.Header, h.Name, value)
+		}
 	}
 	r.Header.Del(passesHeader)
 	x.addPass(&r.Header)
 	return r
+}
+
+// askAsNginx removes the differences from ingress-nginx that a server could notice, for a class that was taken over.
+func askAsNginx(x *exchange, e *model.ExternalAuth, r *message.Request) {
+	r.Header.Set("X-Sent-From", "nginx-ingress-controller")
+	if colon := strings.LastIndexByte(e.Host, ':'); colon > strings.LastIndexByte(e.Host, ']') {
+		r.Host = e.Host[:colon]
+	}
+	if e.Method == "" {
+		r.Header.Del("X-Original-URI")
+		r.Header.Del("X-Scheme")
+	}
+	if x.host != x.in.Host { // the class believes a proxy in front
+		r.Header.Set("X-Forwarded-Host", x.host)
+	}
+	if x.class.Edge.NoRequestID {
+		replace(&r.Header, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -33,12 +34,13 @@ type Names struct {
 type Asker struct {
 	names  *Names
 	client *nethttp.Client
+	cache  answerCache
 }
 
 // NewAsker returns an Asker. With verify, servers outside of the cluster need a valid certificate. Those inside rarely
 // have one that anybody else trusts.
 func (n *Names) NewAsker(verify bool) *Asker {
-	return &Asker{n, nethttp.NewNamedClient(func(ctx context.Context, addr string, secure bool) (net.Conn, error) {
+	return &Asker{names: n, client: nethttp.NewNamedClient(func(ctx context.Context, addr string, secure bool) (net.Conn, error) {
 		host, found, inside, err := n.resolve(ctx, addr)
 		var config *tls.Config
 		if secure {
@@ -87,45 +89,44 @@ func (n *Names) resolve(ctx context.Context, addr string) (host string, found []
 		return "", nil, false, fmt.Errorf("port %q: %w", number, err)
 	}
 	plan, own := n.Plan(), n.Own(uint16(port))
-	name, isService := serviceName(host, n.Domain)
-	switch {
-	case own.IsValid() && plan.Port(route.IngressPort(false)).Serves(table.Hostname(host)):
-		inside, found = true, []netip.AddrPort{own}
-	case isService:
-		inside = true
-		for _, b := range plan.Backends(name, uint16(port)) {
-			found = append(found, b.Addr)
-		}
+	if own.IsValid() && plan.Port(route.IngressPort(false)).Serves(table.Hostname(host)) {
+		return host, []netip.AddrPort{own}, true, nil
+	}
+	// nginx looks these names up without search domains, so a namespace "com" cannot answer for "example.com".
+	l := plan.Locate(route.External{Host: strings.ToLower(host), Port: uint16(port)}, model.TCP, n.Domain, false)
+	if found, err = n.addresses(ctx, host, l); l.Outside.Host == "" {
 		rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] })
-	default:
-		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	}
+	return host, found, l.Service, err
+}
+
+// External returns the addresses for the name of an ExternalName Service. As in ingress-nginx, those of IPv6 count only
+// if there is none of IPv4.
+func (n *Names) External(ctx context.Context, e route.External, protocol model.Protocol) ([]netip.AddrPort, error) {
+	found, err := n.addresses(ctx, e.Host, n.Plan().Locate(e, protocol, n.Domain, true))
+	if slices.ContainsFunc(found, func(a netip.AddrPort) bool { return a.Addr().Is4() }) {
+		found = slices.DeleteFunc(found, func(a netip.AddrPort) bool { return a.Addr().Is6() })
+	}
+	return found, err
+}
+
+// addresses is the only place where a name becomes addresses. Callers connect to these and never to the name, so no
+// later answer of DNS gets past the check.
+func (n *Names) addresses(ctx context.Context, host string, l route.Located) ([]netip.AddrPort, error) {
+	found := l.Addrs
+	if l.Outside.Host != "" {
+		addrs, err := n.Dialer.lookUp(ctx, l.Outside.Host)
 		if err != nil {
-			return "", nil, false, err
+			return nil, err
 		}
 		for _, a := range addrs {
-			// An Ingress must not reach what only the machine itself may.
-			if a = a.Unmap(); !a.IsLoopback() && !a.IsLinkLocalUnicast() && !a.IsUnspecified() && !a.IsMulticast() {
-				found = append(found, netip.AddrPortFrom(a, uint16(port)))
+			if model.MayReach(a) {
+				found = append(found, netip.AddrPortFrom(a.Unmap(), l.Outside.Port))
 			}
 		}
 	}
 	if len(found) == 0 {
-		err = fmt.Errorf("connect to %s: %w", host, errNoAddress)
+		return nil, fmt.Errorf("connect to %s: %w", host, errNoAddress)
 	}
-	return host, found, inside, err
-}
-
-// serviceName reads a DNS name of a Service: NAME.NAMESPACE.svc, alone or before the cluster's domain. The usual domain
-// works in every cluster, because charts have it as their default.
-func serviceName(host, domain string) (name model.ServiceName, ok bool) {
-	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	short, own := strings.CutSuffix(host, "."+strings.ToLower(strings.Trim(domain, ".")))
-	if !own || !strings.HasSuffix(short, ".svc") {
-		short = strings.TrimSuffix(host, ".cluster.local")
-	}
-	parts := strings.Split(short, ".")
-	if len(parts) != 3 || parts[2] != "svc" {
-		return name, false
-	}
-	return model.ServiceName{Namespace: parts[1], Name: parts[0]}, true
+	return found, nil
 }

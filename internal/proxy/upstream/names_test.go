@@ -19,7 +19,7 @@ func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 		"auth.default.svc.cluster.local": true, "auth.default.svc.example": false, "auth.default.k8s.example": false,
 		"auth.default.svc.cluster.local.k8s.example": false,
 	} {
-		if name, ok := serviceName(host, domain); ok != want || ok && name.String() != "default/auth" {
+		if name, _, ok := route.ServiceName(host, domain); ok != want || ok && name.String() != "default/auth" {
 			t.Fatalf("%s: Service %s, %t", host, name, ok)
 		}
 	}

@@ -5,6 +5,7 @@
 package upstream
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"minato/internal/model"
@@ -62,9 +63,12 @@ func (all Pools) Close() {
 type Pool struct {
 	Upstream  model.Upstream
 	dialer    *Dialer
-	planned   *route.Pool // only for update, which one goroutine calls at a time
 	endpoints atomic.Pointer[[]*Endpoint]
 	last      atomic.Pointer[route.Pool] // what was planned at its end; nil before
+	external  atomic.Pointer[external]   // nil unless its endpoints come from a name
+
+	mu      sync.Mutex // guards planned, and the changes of the fields above
+	planned *route.Pool
 }
 
 func newPool(d *Dialer, u model.Upstream) *Pool {
@@ -78,11 +82,11 @@ func (p *Pool) Ready() bool {
 	if p == nil {
 		return false
 	}
-	if len(*p.endpoints.Load()) > 0 {
+	if len(*p.endpoints.Load()) > 0 || p.external.Load() != nil {
 		return true
 	}
 	last := p.last.Load()
-	return last != nil && len(last.Backends) > 0
+	return last != nil && last.Ready()
 }
 
 // Has reports whether one of the backends has this Endpoint.ID.
@@ -91,6 +95,8 @@ func (p *Pool) Has(id string) bool { return p != nil && named(*p.endpoints.Load(
 // update takes over what is planned; nil is the pool's end. A backend that is gone gets nothing new: its requests
 // under way go on, and its connections are closed with the last one.
 func (p *Pool) update(planned *route.Pool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if p.planned == planned && planned != nil {
 		return
 	}
@@ -98,20 +104,33 @@ func (p *Pool) update(planned *route.Pool) {
 		p.last.Store(p.planned)
 	}
 	p.planned = planned
+	if planned != nil && planned.External != (route.External{}) {
+		p.external.Store(&external{External: planned.External}) // the next request replaces the endpoints
+		return
+	}
+	var keys []backendKey
+	if planned != nil {
+		for _, b := range planned.Backends {
+			keys = append(keys, backendKey{b.Addr, b.Target})
+		}
+	}
+	p.setEndpoints(keys)
+	p.external.Store(nil)
+}
+
+// setEndpoints keeps the endpoints that stay, with their connections. The mutex is held.
+func (p *Pool) setEndpoints(keys []backendKey) {
 	gone := map[backendKey]*Endpoint{}
 	for _, e := range *p.endpoints.Load() {
 		gone[e.backendKey] = e
 	}
 	var next []*Endpoint
-	if planned != nil {
-		for _, b := range planned.Backends {
-			key := backendKey{b.Addr, b.Target}
-			e := gone[key]
-			if delete(gone, key); e == nil {
-				e = newEndpoint(key, p.dialer.transport(b.Addr, p.Upstream))
-			}
-			next = append(next, e)
+	for _, key := range keys {
+		e := gone[key]
+		if delete(gone, key); e == nil {
+			e = newEndpoint(key, p.dialer.transport(key.Addr, p.Upstream))
 		}
+		next = append(next, e)
 	}
 	p.endpoints.Store(&next)
 	for _, e := range gone {

@@ -3,6 +3,8 @@ package upstream
 import (
 	"context"
 	"errors"
+	"net"
+	"net/http"
 	"slices"
 	"time"
 
@@ -24,6 +26,9 @@ var errStatus = errors.New("the status of the response asks for another attempt"
 // roundTripWithin is RoundTrip with Limits. A status that Retry names repeats a request of any method, if its body is
 // in memory. The response to the last attempt stays as it is.
 func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
+	if c.Retry != nil && c.Retry.Nginx {
+		return c.roundTripAsNginx(ctx, p, req, res)
+	}
 	attempts := 0
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
 		if attempts++; attempts > 1 && c.Retry != nil {
@@ -44,6 +49,31 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 			res.Body.Close()
 			*res = message.Response{Header: res.Header.Reset()}
 			return ctx.Err() == nil, errStatus
+		}
+		return false, nil
+	})
+}
+
+// roundTripAsNginx is RoundTrip with the conditions of proxy-next-upstream. If the pool is smaller than the number of
+// attempts, a backend gets the request again.
+func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
+	r, began, attempts := c.Retry, time.Now(), 0
+	repeatable := req.Body.Whole() &&
+		(r.AnyMethod || req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK")
+	return c.try(p, func(e *Endpoint) (again bool, err error) {
+		attempts++
+		err = e.transport.RoundTrip(ctx, req, res)
+		switch {
+		case attempts == c.tries() || ctx.Err() != nil || r.Within > 0 && time.Since(began) >= r.Within:
+			return false, err
+		case err != nil:
+			failure, _ := errors.AsType[net.Error](err)
+			timeout := failure != nil && failure.Timeout()
+			return (timeout && !r.NoTimeouts || !timeout && !r.NoErrors) && (repeatable || unreached(err)), err
+		case repeatable && slices.Contains(r.Codes, res.Status):
+			res.Body.Close()
+			*res = message.Response{Header: res.Header.Reset()}
+			return true, errStatus
 		}
 		return false, nil
 	})

@@ -14,16 +14,21 @@ var (
 )
 
 func (r *reader) external() *model.ExternalAuth {
-	r.satisfied("auth-keepalive", "auth-keepalive-requests", "auth-keepalive-timeout", "auth-keepalive-share-vars",
-		"auth-cache-key", "auth-cache-duration") // every request is asked for over connections that are kept
+	// The connections to the server are always kept.
+	r.satisfied("auth-keepalive", "auth-keepalive-requests", "auth-keepalive-timeout", "auth-keepalive-share-vars")
 	e := &model.ExternalAuth{
 		SignIn: r.signIn(), Redirect: r.variables("auth-request-redirect"), Method: r.text("auth-method"),
 		Headers: r.list("auth-response-headers"), Set: r.authSnippet(), Cookies: r.flag("auth-always-set-cookie"),
 	}
 	address := r.text("auth-url")
 	if strings.Trim(r.written("auth-url"), " ") == "" { // with a line break alone, ingress-nginx serves nothing
+		r.satisfied("auth-cache-key", "auth-cache-duration")
+		if r.class != nil { // ingress-nginx ignores it; elsewhere, it is a sign of protection that is missing
+			r.satisfied("auth-proxy-set-headers")
+		}
 		return nil
 	}
+	e.Cache, e.HeaderMap = r.authCache(), r.authHeaderMap()
 	m := authAddress.FindStringSubmatch(address)
 	if m == nil {
 		r.close("auth-url", "it is not an address that begins with http:// or https://")
@@ -69,7 +74,7 @@ func (r *reader) signIn() model.Text {
 	if has {
 		separator = "&"
 	}
-	back, err := r.parse(separator + parameter + "=$scheme://$http_host$escaped_request_uri")
+	back, err := r.parse(separator + parameter + "=$pass_access_scheme://$http_host$escaped_request_uri")
 	if err != nil {
 		r.problem("auth-signin-redirect-param", "%v", err)
 	}

@@ -83,6 +83,19 @@ func readStream(protocol model.Protocol, key, value string) (model.Stream, error
 	return s, nil
 }
 
+// readStreams reads the ConfigMaps that the flags name, and the keys for their ports.
+func (g *Global) readStreams(keys *reader) {
+	g.StreamSettings = keys.streamSettings()
+	read := func(protocol model.Protocol, name model.ObjectName) {
+		data, _ := g.namedMap(fmt.Sprintf("flag --%s-services-configmap", protocol), name)
+		s := ReadStreams(name, protocol, data)
+		g.Streams, g.Problems = append(g.Streams, s.All...), append(g.Problems, s.Problems...)
+		g.Hints = append(g.Hints, s.Hints...)
+	}
+	read(model.TCP, g.Flags.TCPServices)
+	read(model.UDP, g.Flags.UDPServices)
+}
+
 // streamSettings reads the keys of the controller's ConfigMap for all streams.
 func (r *reader) streamSettings() model.StreamSettings {
 	s := model.StreamSettings{Silence: r.timeSpan("proxy-stream-timeout", 10*time.Minute),

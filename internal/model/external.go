@@ -1,0 +1,51 @@
+package model
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// MayReach reports whether the proxies connect to an address that an Ingress or a Service has chosen by a name. They do
+// not if only the machine itself may reach it: its loopback, its link, and the metadata service of its cloud.
+func MayReach(a netip.Addr) bool {
+	if !a.IsValid() || a.Zone() != "" {
+		return false
+	}
+	b := a.As16()
+	switch a = a.Unmap(); {
+	case !a.IsGlobalUnicast(), within(a, "0.0.0.0/8", "::/96", "100.100.100.200/32", "fd00:ec2::/32", "fd20:ce::254/128"):
+		return false
+	case within(a, "64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96"): // a translator makes it an address of IPv4
+		return MayReach(netip.AddrFrom4([4]byte(b[12:])))
+	case within(a, "2002::/16"): // 6to4
+		return MayReach(netip.AddrFrom4([4]byte(b[2:6])))
+	}
+	return true
+}
+
+func within(a netip.Addr, ranges ...string) bool {
+	return slices.ContainsFunc(ranges, func(r string) bool { return netip.MustParsePrefix(r).Contains(a) })
+}
+
+// AuthCache says for how long the answers of the server of auth-url are used again, and for which requests.
+type AuthCache struct {
+	Key   Text // requests for the same host and rule get the same answer if this is the same
+	Times []CacheTime
+}
+
+// CacheTime is how long an answer with a status stays valid.
+type CacheTime struct {
+	Status int // 0: any
+	Time   time.Duration
+}
+
+// Time returns how long an answer stays valid unless it says so itself; 0 if it is not kept.
+func (c *AuthCache) Time(status int) time.Duration {
+	for _, t := range c.Times {
+		if t.Status == status || t.Status == 0 {
+			return t.Time
+		}
+	}
+	return 0
+}

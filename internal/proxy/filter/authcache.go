@@ -1,0 +1,50 @@
+package filter
+
+import (
+	"crypto/sha256"
+	"strconv"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/proxy/upstream"
+)
+
+// authCacheKey returns the key for the answer of a server to a request. Beside the text of auth-cache-key, it has all
+// that ingress-nginx puts there. It also has the server and the requested host, which a wildcard would leave out.
+func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.CacheKey {
+	r := x.rule
+	text := make([]byte, 0, 512)
+	add := func(part string) { text = append(append(strconv.AppendInt(text, int64(len(part)), 10), ':'), part...) }
+	for _, part := range [...]string{server, x.value("host"), r.Host, r.Source.Namespace, r.Source.Name, r.Written,
+		r.Type.String()} {
+		add(part)
+	}
+	for _, part := range c.Key {
+		if part.Variable != "" {
+			add(x.value(part.Variable))
+			add(writtenValue(x, part.Variable))
+		}
+	}
+	return upstream.CacheKey{Settings: c, Request: sha256.Sum256(text)}
+}
+
+// writtenValue returns all that a client has sent for a variable. The value alone may lack a repeated header or a
+// malformed cookie, which the server still reads. Different users would then have the same key.
+func writtenValue(x *exchange, variable string) string {
+	h := x.in.Header
+	switch kind, name, _ := strings.Cut(variable, "_"); {
+	case kind == "http":
+		return h.JoinBy(strings.ReplaceAll(name, "_", "-"), "\n")
+	case kind == "cookie":
+		var all []string
+		for cookie := range strings.SplitSeq(h.JoinBy("Cookie", ";"), ";") {
+			if strings.Contains(strings.ToLower(cookie), strings.ToLower(name)) {
+				all = append(all, strings.TrimSpace(cookie))
+			}
+		}
+		return strings.Join(all, ";")
+	case variable == "remote_user" && x.value(variable) == "":
+		return h.Get("Authorization")
+	}
+	return ""
+}

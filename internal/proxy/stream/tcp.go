@@ -1,0 +1,122 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"minato/internal/proxy/wire"
+)
+
+func (s *Server) listenTCP(p *port, name, at string) (io.Closer, error) {
+	l, err := s.cfg.Sockets.Listener(name, func() (net.Listener, error) { return s.cfg.Netns.Listen(s.life, "tcp", at) })
+	if err != nil {
+		return nil, err
+	}
+	s.serving.Go(func() {
+		for {
+			switch c, err := l.Accept(); {
+			case err == nil:
+				s.serving.Go(func() { s.serve(p, c) })
+			case errors.Is(err, net.ErrClosed):
+				return
+			default: // such as too many open files
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+	})
+	return l, nil
+}
+
+var errRefused = errors.New("the client may not use this port")
+
+func (s *Server) serve(p *port, socket net.Conn) {
+	defer socket.Close()
+	defer context.AfterFunc(s.life, func() { socket.Close() })()
+	peer := tcpAddr(socket.RemoteAddr())
+	if err := s.forward(p, socket, peer); err != nil {
+		s.debug(p, peer, err)
+	}
+}
+
+func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
+	stream := p.stream.Load()
+	if !s.cfg.Admit(stream.Class, peer.Addr(), client) {
+		return errRefused
+	}
+	if stream.Decode {
+		rest, named, err := s.cfg.ReadProxyHeader(client, stream.Class)
+		if err != nil {
+			return err
+		}
+		if client = rest; named.IsValid() && stream.Believes(peer.Addr()) {
+			peer = unmapped(named)
+		}
+	}
+	backend, err := s.connect(p, stream)
+	if err != nil {
+		return err
+	}
+	defer backend.Close()
+	if stream.Encode {
+		local := netip.AddrPortFrom(tcpAddr(client.LocalAddr()).Addr(), stream.Port)
+		if _, err := io.WriteString(backend, proxyHeader(peer, local)); err != nil {
+			return err
+		}
+	}
+	join(s.life, client, backend, stream.Class.StreamSettings.Silence)
+	return nil
+}
+
+func tcpAddr(a net.Addr) netip.AddrPort { return unmapped(a.(*net.TCPAddr).AddrPort()) }
+
+// proxyHeader returns a header of version 1, which has one IP family for both addresses.
+func proxyHeader(from, to netip.AddrPort) string {
+	family, local := "TCP6", netip.AddrFrom16(to.Addr().As16())
+	if from.Addr().Is4() {
+		if family, local = "TCP4", to.Addr(); !local.Is4() {
+			local = netip.IPv4Unspecified()
+		}
+	}
+	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, from.Addr(), local, from.Port(), to.Port())
+}
+
+// join copies until both directions have ended, until nothing has moved in either for the time silence, or until ctx
+// ends. The end of one direction is passed on, so that the other side can still answer.
+func join(ctx context.Context, client, backend net.Conn, silence time.Duration) {
+	abort := func() {
+		client.Close()
+		backend.Close()
+	}
+	defer context.AfterFunc(ctx, abort)()
+	timer := time.AfterFunc(silence, abort)
+	defer timer.Stop()
+	pass := func(to, from net.Conn) {
+		for buf := make([]byte, 16<<10); ; {
+			n, err := from.Read(buf)
+			if n > 0 {
+				timer.Reset(silence)
+				if _, err := to.Write(buf[:n]); err != nil {
+					return // the other direction sees the error too, after it has passed on what was sent before
+				}
+			}
+			if err == io.EOF {
+				_ = wire.CloseWrite(to) // an error says that the connection is gone
+			} else if err != nil {
+				abort()
+			}
+			if err != nil {
+				return
+			}
+		}
+	}
+	var upload sync.WaitGroup
+	upload.Go(func() { pass(backend, client) })
+	pass(client, backend)
+	upload.Wait()
+}

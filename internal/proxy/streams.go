@@ -1,0 +1,60 @@
+package proxy
+
+import (
+	"bufio"
+	"cmp"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/proxy/stream"
+	"minato/internal/proxy/wire"
+	"minato/internal/route"
+)
+
+// newStreams returns the server for the ports of tcp-services and udp-services.
+func newStreams(s *Server) *stream.Server {
+	return stream.New(stream.Config{Netns: s.cfg.Netns, Sockets: s.cfg.Sockets, Addrs: s.cfg.Addrs,
+		Connect: s.cfg.Timeouts.Connect, Admit: s.admitsStream, ReadProxyHeader: readStreamHeader,
+		External: s.chain.Names.External, OnChange: s.cfg.OnChange, Log: s.cfg.Log,
+		Target: func(to *route.Stream) uint16 {
+			return model.StreamTarget(s.newest.Load().Controllers, to.Class.Class, to.Stream, s.cfg.Pod != nil)
+		}})
+}
+
+// streamGrace is how long open streams go on when Run ends.
+func (s *Server) streamGrace() time.Duration {
+	grace, _ := s.lastTimes()
+	return grace
+}
+
+// admitsStream applies the source ranges of the Service in front of a class. On a node, connections from outside must
+// also have come through a Service. The kernel does not say that of a datagram, whose socket is nil.
+func (s *Server) admitsStream(class *model.Controller, peer netip.Addr, socket net.Conn) bool {
+	front := model.IngressService
+	switch {
+	case slices.Contains(s.cfg.Addrs, peer):
+		return true
+	case s.cfg.Pod != nil:
+		front = s.cfg.Pod.RangesOf
+	case socket != nil && !translated(socket) && !s.inCluster(peer):
+		return false
+	case class.Placement == model.AtOwnAddress:
+		front = model.ClassService(class.Class)
+	}
+	return s.newest.Load().FrontAdmits(front, peer)
+}
+
+func readStreamHeader(c net.Conn, class *model.Controller) (rest net.Conn, client netip.AddrPort, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(class.Connections.ProxyHeader, proxyHeaderTime))); err != nil {
+		return nil, client, err
+	}
+	r := bufio.NewReaderSize(c, 128)
+	if client, _, err = readProxyHeader(r); err != nil {
+		return nil, client, err
+	}
+	buffered, _ := r.Peek(r.Buffered())
+	return wire.WithPrefix(c, buffered), client, c.SetReadDeadline(time.Time{})
+}

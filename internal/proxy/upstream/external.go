@@ -1,0 +1,159 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"weak"
+
+	"minato/internal/model"
+	"minato/internal/proxy/message"
+	"minato/internal/route"
+)
+
+// external is the name behind a pool, with the circumstances in which it was last followed. It is immutable.
+type external struct {
+	route.External
+	plan  weak.Pointer[route.Plan] // an idle pool must not keep an old snapshot
+	until time.Time
+}
+
+// followName gives a pool of an ExternalName Service the endpoints that its name has now.
+func (p *Pool) followName() error {
+	for {
+		last := p.external.Load()
+		if last == nil {
+			return nil
+		}
+		names := p.dialer.Names
+		plan := names.Plan()
+		if last.plan.Value() == plan && time.Now().Before(last.until) {
+			return nil
+		}
+		addrs, err := names.External(p.dialer.Life, last.External, model.TCP)
+		next := &external{External: last.External}
+		if err == nil {
+			next.plan, next.until = weak.Make(plan), time.Now().Add(time.Second)
+		}
+		switch {
+		case !p.setExternal(next, addrs): // it has another name by now
+		case err != nil:
+			return message.DialError{Err: err}
+		default:
+			return nil
+		}
+	}
+}
+
+// setExternal reports whether the pool still has the name to which the addresses belong.
+func (p *Pool) setExternal(e *external, addrs []netip.AddrPort) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if now := p.external.Load(); now == nil || now.External != e.External {
+		return false
+	}
+	keys := make([]backendKey, len(addrs))
+	for n, a := range addrs {
+		keys[n].Addr = a
+	}
+	p.setEndpoints(keys)
+	p.external.Store(e)
+	return true
+}
+
+const (
+	freshFor      = 5 * time.Second // after which an answer of DNS is renewed in the background
+	usableFor     = time.Minute     // after which requests wait for the new one
+	lookupTimeout = 10 * time.Second
+	maxNames      = 4096
+)
+
+// lookupCache has the recent answers of DNS. All requests for a name share one query.
+type lookupCache struct {
+	mu     sync.Mutex
+	byHost map[string]*lookup
+}
+
+type lookup struct {
+	addrs   []netip.Addr
+	err     error
+	at      time.Time
+	running chan struct{} // closed at the end of the query; nil if there is none
+}
+
+func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
+	if a, err := netip.ParseAddr(strings.TrimSuffix(host, ".")); err == nil {
+		return []netip.Addr{a}, nil
+	}
+	c := &d.cache
+	c.mu.Lock()
+	l := c.entry(host)
+	age := time.Since(l.at)
+	if age >= freshFor && l.running == nil {
+		l.running = make(chan struct{})
+		go d.renew(strings.Clone(host), l)
+	}
+	if running := l.running; age >= usableFor || age >= freshFor && l.err != nil {
+		c.mu.Unlock()
+		select {
+		case <-running:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		c.mu.Lock()
+	}
+	defer c.mu.Unlock()
+	return l.addrs, l.err
+}
+
+// entry makes room for a new name by dropping any other one. The mutex is held.
+func (c *lookupCache) entry(host string) *lookup {
+	if c.byHost == nil {
+		c.byHost = map[string]*lookup{}
+	}
+	if c.byHost[host] == nil {
+		for other := range c.byHost {
+			if len(c.byHost) < maxNames {
+				break
+			}
+			delete(c.byHost, other)
+		}
+		c.byHost[strings.Clone(host)] = &lookup{}
+	}
+	return c.byHost[host]
+}
+
+// renew asks DNS. The last addresses stay while its servers fail, but not if the name is gone.
+func (d *Dialer) renew(host string, l *lookup) {
+	ctx, cancel := context.WithTimeout(d.Life, lookupTimeout)
+	defer cancel()
+	ask := d.Lookup
+	if ask == nil {
+		ask = func(ctx context.Context, host string) ([]netip.Addr, error) {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		}
+	}
+	addrs, err := ask(ctx, host)
+	d.cache.mu.Lock()
+	defer d.cache.mu.Unlock()
+	if dns, ok := errors.AsType[*net.DNSError](err); err == nil || len(l.addrs) == 0 || ok && dns.IsNotFound {
+		l.addrs, l.err = distinct(addrs), err
+	}
+	close(l.running)
+	l.at, l.running = time.Now(), nil
+}
+
+// distinct keeps the order of the resolver, which has the addresses first to which there is a route.
+func distinct(addrs []netip.Addr) (all []netip.Addr) {
+	for _, a := range addrs {
+		if a = a.Unmap(); !slices.Contains(all, a) {
+			all = append(all, a)
+		}
+	}
+	return all
+}

@@ -1,0 +1,136 @@
+package route
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// External is a server that is known by a name or an address, and not by endpoints.
+type External struct {
+	Host string // in lower case; empty: there is none
+	Port uint16
+}
+
+func (e External) String() string {
+	if strings.Contains(e.Host, ":") {
+		return fmt.Sprintf("[%s]:%d", e.Host, e.Port)
+	}
+	return fmt.Sprintf("%s:%d", e.Host, e.Port)
+}
+
+// planExternal lets a pool lead to the name of an ExternalName Service. As in ingress-nginx, the Service need not list
+// a port that is given by its number. If it does, the target port counts.
+func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
+	n, host := p.Name, strings.ToLower(svc.ExternalName)
+	number := n.Port
+	if port := findPort(svc, n, protocol); port != nil {
+		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a name
+		number = cmp.Or(uint16(target), port.Port)
+	}
+	bare := strings.TrimSuffix(host, ".")
+	switch addr, err := netip.ParseAddr(bare); {
+	case n.NoExternalNames:
+		p.Problem = fmt.Sprintf("Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
+			"name a Service with a selector", n.Service)
+	case bare == "" || bare == "localhost" || err == nil && !model.MayReach(addr):
+		p.Problem = fmt.Sprintf("Service %s is a name for %q, which only the node itself may reach; give it another "+
+			"externalName", n.Service, svc.ExternalName)
+	case number == 0:
+		p.Problem = fmt.Sprintf("Service %s has no %s; name the port by its number", n.Service, portText(n))
+	default:
+		p.External, p.Verdict = External{host, number}, model.Forward
+	}
+}
+
+// ExternalProblem says why an Ingress cannot use an ExternalName Service as a backend; empty if it can.
+func ExternalProblem(i *model.Ingress, b model.IngressBackend, svc *model.Service) string {
+	p := Pool{Name: table.PoolName{Service: svc.Name, Port: b.Port, PortName: b.PortName,
+		NoExternalNames: i.Controller != nil && i.Controller.Flags.NoExternalNames}}
+	p.planExternal(svc, model.TCP)
+	return p.Problem
+}
+
+// Located says where a name leads.
+type Located struct {
+	Service bool             // it is the name of a Service, or of one of its pods
+	Addrs   []netip.AddrPort // the endpoints behind it
+	Outside External         // the name or address to look up instead; zero if the cluster has the answer
+}
+
+// maxAliases bounds a chain of ExternalName Services.
+const maxAliases = 8
+
+// Locate answers for the names of Services as the cluster's DNS and the Service's address would together. With search,
+// it also knows the short names that a pod finds by its search domains, such as NAME.NAMESPACE.
+func (p *Plan) Locate(e External, protocol model.Protocol, domain string, search bool) (l Located) {
+	for range maxAliases {
+		name, pod, ok := ServiceName(e.Host, domain)
+		if !ok && search && !strings.HasSuffix(e.Host, ".") {
+			name, pod, ok = ServiceName(e.Host+".svc", domain)
+			ok = ok && p.snapshot.Service(name) != nil
+		}
+		if !ok {
+			l.Outside = e
+			return l
+		}
+		l.Service = true
+		svc := p.snapshot.Service(name)
+		if svc == nil {
+			return l
+		}
+		if svc.Type != model.TypeExternalName || pod != "" {
+			l.Addrs = p.endpoints(svc, pod, e.Port, protocol)
+			return l
+		}
+		e.Host, search = strings.ToLower(svc.ExternalName), false // DNS follows an alias without search domains
+	}
+	return l
+}
+
+// endpoints returns the addresses behind a port of a Service, or only those of the pod with a host name. DNS gives the
+// addresses of the pods for these and for headless Services, so the Service need not list the port.
+func (p *Plan) endpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) (all []netip.AddrPort) {
+	n := table.PoolName{Service: svc.Name, Port: port}
+	if pod == "" && findPort(svc, n, protocol) != nil {
+		for _, b := range planPoolFor(n, protocol, p.snapshot).Backends {
+			all = append(all, b.Addr)
+		}
+		return all
+	}
+	if pod == "" && !svc.Headless {
+		return nil
+	}
+	dashed := strings.NewReplacer(".", "-", ":", "-")
+	for b := range svc.AllBackends() {
+		if b.Ready && (pod == "" || pod == cmp.Or(b.Hostname, dashed.Replace(b.Addr.Addr().String()))) {
+			all = append(all, netip.AddrPortFrom(b.Addr.Addr(), port))
+		}
+	}
+	slices.SortFunc(all, netip.AddrPort.Compare)
+	return slices.Compact(all)
+}
+
+// ServiceName reads the DNS name of a Service or of one of its pods: [POD.]NAME.NAMESPACE.svc, alone or before the
+// cluster's domain. The usual domain works in every cluster, because charts have it as their default.
+func ServiceName(host, domain string) (name model.ServiceName, pod string, ok bool) {
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	short, own := strings.CutSuffix(host, "."+strings.ToLower(strings.Trim(domain, ".")))
+	if !own || !strings.HasSuffix(short, ".svc") {
+		short = strings.TrimSuffix(host, ".cluster.local")
+	}
+	parts := strings.Split(short, ".")
+	if len(parts) == 4 {
+		pod, parts = parts[0], parts[1:]
+	}
+	if len(parts) != 3 || parts[2] != "svc" {
+		return name, "", false
+	}
+	return model.ServiceName{Namespace: parts[1], Name: parts[0]}, pod, true
+}

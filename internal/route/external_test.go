@@ -1,0 +1,91 @@
+package route
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+func externalName(name, target string, ports ...model.Port) *model.Service {
+	return &model.Service{Name: model.ServiceName{Namespace: "apps", Name: name}, Type: model.TypeExternalName,
+		ExternalName: target, Ports: ports}
+}
+
+func TestPoolsOfExternalNames(t *testing.T) {
+	web := model.Port{Name: "web", Protocol: model.TCP, Port: 80, TargetPort: "5000"}
+	for _, c := range []struct {
+		target string
+		pool   table.PoolName
+		want   string
+	}{
+		{"NAS.example", table.PoolName{Port: 443}, "nas.example:443"},
+		{"nas.example", table.PoolName{Port: 80}, "nas.example:5000"},
+		{"192.0.2.9", table.PoolName{PortName: "web"}, "192.0.2.9:5000"},
+		{"nas.example", table.PoolName{PortName: "other"}, `has no port "other"`},
+		{"nas.example", table.PoolName{Port: 80, NoExternalNames: true}, "--disable-svc-external-name"},
+		{"localhost.", table.PoolName{Port: 80}, "only the node itself"},
+		{"127.0.0.2.", table.PoolName{Port: 80}, "only the node itself"},
+		{"169.254.0.9", table.PoolName{Port: 80}, "only the node itself"},
+	} {
+		svc := externalName("nas", c.target, web)
+		c.pool.Service = svc.Name
+		p := planPool(c.pool, model.Empty().With(func(e *model.Edit) { e.SetService(svc) }))
+		if p.Ready() == (p.Problem != "") || !strings.Contains(p.External.String()+p.Problem, c.want) {
+			t.Errorf("%s as %+v: %s %s", c.target, c.pool, p.External, p.Problem)
+		}
+	}
+}
+
+func TestLocateAnswersLikeTheDNSOfTheCluster(t *testing.T) {
+	pods := []*model.BackendSlice{{Backends: []model.Backend{
+		{Addr: netip.MustParseAddrPort("10.244.0.1:9000"), Protocol: model.TCP, Hostname: "sso-0", Ready: true, Serving: true},
+		{Addr: netip.MustParseAddrPort("10.244.0.2:9000"), Protocol: model.TCP, Ready: true, Serving: true},
+		{Addr: netip.MustParseAddrPort("10.244.0.3:9000"), Protocol: model.TCP, Hostname: "sso-2"}}}}
+	ports := []model.Port{{Protocol: model.TCP, Port: 80}}
+	plan := New(model.Empty().With(func(e *model.Edit) {
+		for _, svc := range []*model.Service{
+			{Name: model.ServiceName{Namespace: "auth", Name: "sso"}, Ports: ports, Slices: pods},
+			{Name: model.ServiceName{Namespace: "auth", Name: "bare"}, Headless: true, Slices: pods},
+			externalName("outpost", "sso.auth.svc.cluster.local."), externalName("nas", "NAS.example"),
+			externalName("loop", "loop.apps.svc"),
+		} {
+			e.SetService(svc)
+		}
+	}))
+	const both = "[10.244.0.1:9000 10.244.0.2:9000]"
+	for _, c := range []struct {
+		host   string
+		port   uint16
+		search bool
+		want   string
+	}{
+		{"sso.auth.svc", 80, false, both},
+		{"sso.auth.svc", 81, false, "[]"},
+		{"outpost.apps.svc.cluster.local", 80, false, both},
+		{"bare.auth.svc", 81, false, "[10.244.0.1:81 10.244.0.2:81]"},
+		{"sso-0.bare.auth.svc.cluster.local", 81, false, "[10.244.0.1:81]"},
+		{"10-244-0-2.bare.auth.svc", 81, false, "[10.244.0.2:81]"},
+		{"sso-2.bare.auth.svc", 81, false, "[]"},
+		{"missing.auth.svc", 80, true, "[]"},
+		{"loop.apps.svc", 80, false, "[]"},
+		{"nas.apps.svc", 80, false, "nas.example:80"},
+		{"sso.auth", 80, true, both},
+		{"sso-0.bare.auth", 81, true, "[10.244.0.1:81]"},
+		{"sso.auth", 80, false, "sso.auth:80"},
+		{"sso.auth.", 80, true, "sso.auth.:80"},
+		{"other.auth", 80, true, "other.auth:80"},
+	} {
+		l := plan.Locate(External{c.host, c.port}, model.TCP, "cluster.local", c.search)
+		got := fmt.Sprint(l.Addrs)
+		if l.Outside.Host != "" {
+			got = l.Outside.String()
+		}
+		if got != c.want {
+			t.Errorf("%s:%d, search %t: %s", c.host, c.port, c.search, got)
+		}
+	}
+}

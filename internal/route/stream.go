@@ -1,0 +1,70 @@
+package route
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// Stream is a port of tcp-services or udp-services with its backends. It is immutable.
+type Stream struct {
+	model.Stream
+	Class *model.Controller
+	Pool  *Pool
+
+	service *model.Service // with node, what Pool was planned from
+	node    *model.Node
+}
+
+// Streams plans the streams of all classes. It takes those that are unchanged from last, which may be nil.
+func (p *Plan) Streams(last []*Stream) (all []*Stream) {
+	s := p.snapshot
+	for _, class := range s.Controllers {
+		for _, stream := range class.Streams {
+			next := Stream{Stream: stream, Class: class, service: s.Service(stream.Service), node: s.Node}
+			if n := len(all); n < len(last) {
+				if next.Pool = last[n].Pool; next == *last[n] {
+					all = append(all, last[n])
+					continue
+				}
+			}
+			next.Pool = planPoolFor(table.PoolName{Service: stream.Service, Port: stream.ServicePort,
+				PortName: stream.PortName, NoExternalNames: class.Flags.NoExternalNames}, stream.Protocol, s)
+			if next.service == nil {
+				next.Pool.Problem = fmt.Sprintf("there is no Service %s; create it, or name another one", stream.Service)
+			}
+			all = append(all, &next)
+		}
+	}
+	return all
+}
+
+// Believes reports whether a peer's header of the PROXY protocol says who the client is. As in ingress-nginx, that needs
+// the key enable-real-ip. Otherwise the header is dropped, and the peer counts as the client.
+func (s *Stream) Believes(peer netip.Addr) bool {
+	return slices.Contains(s.Class.Forwarding, "enable-real-ip") && model.Within(s.Class.Edge.Trusted, peer)
+}
+
+func (s *Stream) String() string {
+	text := fmt.Sprintf("%d/%s of class %s -> %s", s.Port, s.Protocol, s.Class.Class, s.Pool.Name)
+	if s.Decode {
+		text += " proxyProtocol=from-clients"
+	}
+	if s.Encode {
+		text += " proxyProtocol=to-backends"
+	}
+	return text
+}
+
+func (p *Plan) writeStreams(b *strings.Builder) {
+	for _, s := range p.Streams(nil) {
+		fmt.Fprintf(b, "stream %s\n", s)
+		if s.Pool.writeBackends(b); s.Pool.Problem != "" {
+			fmt.Fprintf(b, "  problem: %s\n", s.Pool.Problem)
+		}
+	}
+}

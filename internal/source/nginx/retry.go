@@ -1,0 +1,42 @@
+package nginx
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/model"
+)
+
+// nextUpstream reads when a request goes to another backend. Tries must be read before.
+func (r *reader) nextUpstream() {
+	const name = "proxy-next-upstream"
+	words := strings.Fields(cmp.Or(r.text(name), "error timeout"))
+	within := time.Duration(r.number(name+"-timeout", maxSeconds, 0)) * time.Second
+	retry := model.Retry{Attempts: cmp.Or(r.Policy.Tries, 3) - 1, Nginx: true, Within: within,
+		NoErrors: !slices.Contains(words, "error"), NoTimeouts: !slices.Contains(words, "timeout")}
+	if r.class != nil {
+		retry.AnyMethod = r.class.retryAnyMethod
+	}
+	for _, word := range words {
+		switch word {
+		case "off":
+			r.Policy.Tries = 1
+			return
+		case "error", "timeout", "invalid_header": // an invalid response counts as an error
+		case "non_idempotent":
+			retry.AnyMethod = true
+		case "http_403", "http_404", "http_429", "http_500", "http_502", "http_503", "http_504":
+			status, _ := strconv.Atoi(strings.TrimPrefix(word, "http_"))
+			retry.Codes = append(retry.Codes, status)
+		default:
+			r.problem(name, "%.30q is not a condition of nginx", word)
+			return
+		}
+	}
+	if len(retry.Codes) > 0 || retry.AnyMethod || retry.NoErrors || retry.NoTimeouts || retry.Within > 0 {
+		r.Policy.Retry = &retry
+	}
+}
