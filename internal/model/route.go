@@ -129,6 +129,9 @@ type ExternalAuth struct {
 	Redirect Text     // the header X-Auth-Request-Redirect; empty: the address that was requested
 	Set      []Header // of the question to the server
 	Cookies  bool     // the cookies that the server sets also go to the client with errors
+
+	Cache     *AuthCache // nil: the server is asked about every request
+	HeaderMap ObjectName // a ConfigMap whose headers package source adds to Set; zero: none
 }
 
 // Header is a header that is set in place of one of the same name.

@@ -37,6 +37,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.newest.Store(next)
 	s.planned = s.planned.Next(next)
 	s.show(s.planned.Hold(held, s.Plan()))
+	s.streams.Follow(s.planned)
 	s.fed.Store(true)
 	if next.GatewayAPI.Known { // a part of the routes would give wrong errors 404
 		s.gateways.changed.Notify()

@@ -37,6 +37,7 @@ import (
 	"minato/internal/proxy/filter"
 	"minato/internal/proxy/record"
 	"minato/internal/proxy/spool"
+	"minato/internal/proxy/stream"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
 	"minato/internal/sys/handover"
@@ -137,6 +138,8 @@ type Server struct {
 
 	gateways *gatewayPorts
 
+	streams *stream.Server
+
 	newest atomic.Pointer[model.Snapshot] // for the source ranges, which hold from Withdraw on
 
 	mu      sync.Mutex  // guards all below: Withdraw and Publish
@@ -169,6 +172,7 @@ func New(cfg Config) (*Server, error) {
 		Names:   &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Plan: s.Plan, Own: s.own},
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
+	dialer.Names, s.streams = s.chain.Names, newStreams(s)
 	s.Collector = newCollector(s)
 	s.routes.Store(&filter.Routes{Plan: s.planned, Pools: upstream.NewPools(dialer)})
 	s.state.Store(&state{})
@@ -200,6 +204,7 @@ func (s *Server) idle() bool {
 // Problem says why it does not listen although it should, empty when all is well.
 func (s *Server) Problem() string {
 	all := s.gateways.allProblems()
+	all = append(all, s.streams.Problems()...)
 	if problem := s.state.Load().problem; problem != "" {
 		all = append([]string{problem}, all...)
 	}
@@ -222,6 +227,7 @@ func (s *Server) Run(ctx context.Context) error {
 	var gateways sync.WaitGroup
 	defer gateways.Wait()
 	gateways.Go(func() { s.gateways.run(ctx) })
+	gateways.Go(func() { s.streams.Run(ctx, s.streamGrace) })
 	var open *acceptor
 	for {
 		var again <-chan time.Time

@@ -86,9 +86,9 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		return e
 	}
 	main := e.Rule.Main()
-	e.Pool = p.Pool(main.ReadyPool(func(n table.PoolName) bool { return len(p.Pool(n).Backends) > 0 }))
+	e.Pool = p.Pool(main.ReadyPool(func(n table.PoolName) bool { return p.Pool(n).Ready() }))
 	defer func() { e.addConditions(parsed) }()
-	if instead := p.Pool(e.Rule.ErrorPool); len(e.Pool.Backends) == 0 && instead != nil && len(instead.Backends) > 0 &&
+	if instead := p.Pool(e.Rule.ErrorPool); !e.Pool.Ready() && instead != nil && instead.Ready() &&
 		e.Rule.Policy.DefaultBackend.Service != "" {
 		e.Pool = instead
 	}
@@ -98,6 +98,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 			policy.Proxying.AfterRedirect(path), e.Rule)
 	case e.Pool.Problem != "":
 		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.Rule), []string{e.Pool.Problem}
+	case e.Pool.External != External{}:
+		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Rule, e.Pool.External)
 	case len(e.Pool.Backends) == 0:
 		e.Outcome = fmt.Sprintf("%s by %s: no backend is ready", failure, e.Rule)
 	case len(e.Pool.Backends) == 1:

@@ -20,6 +20,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 		fmt.Fprintf(&b, "class %s at Service %s\n", class, model.ClassService(class))
 		p.At(class).writeHosts(&b, "  ")
 	}
+	p.writeStreams(&b)
 	p.writeGateways(&b)
 	for _, pool := range p.Pools() {
 		pool.writeText(&b)
@@ -109,6 +110,13 @@ func (p *Pool) writeText(b *strings.Builder) {
 		b.WriteString(" " + u)
 	}
 	b.WriteByte('\n')
+	p.writeBackends(b)
+}
+
+func (p *Pool) writeBackends(b *strings.Builder) {
+	if p.External != (External{}) {
+		fmt.Fprintf(b, "  backend %s (ExternalName)\n", p.External)
+	}
 	for _, be := range p.Backends {
 		fmt.Fprintf(b, "  backend %s%s\n", be.Addr, suffix(be))
 	}

@@ -54,7 +54,7 @@ func HeaderMap(i *model.Ingress) []model.ObjectName {
 	if i == nil {
 		return nil
 	}
-	return references(i, i.HeaderMap)
+	return references(i, i.HeaderMap, authHeaderMap(i))
 }
 
 // standardHeaders are patterns of headers that are meant for responses, and so are no secrets. A ConfigMap may also

@@ -153,6 +153,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	}
 	w.joinPasswords(&out)
 	w.joinHeaders(&out)
+	w.joinAuthHeaders(&out)
 	w.joinCertificates(&out)
 	return &out
 }

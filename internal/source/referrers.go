@@ -45,6 +45,9 @@ func referencesOf(i *model.Ingress) []reference {
 	if i.HeaderMap != (model.ObjectName{}) {
 		all = append(all, reference{toHeaders, i.HeaderMap})
 	}
+	if name := authHeaderMap(i); name != (model.ObjectName{}) {
+		all = append(all, reference{toHeaders, name})
+	}
 	return all
 }
 

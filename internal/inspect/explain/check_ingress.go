@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"minato/internal/model"
+	"minato/internal/route"
 )
 
 func (c *checker) ingress(i *model.Ingress) {
@@ -53,9 +54,8 @@ func (c *checker) ingressBackend(i *model.Ingress, b model.IngressBackend, field
 		c.found(Broken, "Ingress", i.Name, field+".name", fmt.Sprintf("there is no Service %s", name),
 			c.missingBackend(name)...)
 	case s.Type == model.TypeExternalName:
-		if !c.Foreign {
-			c.found(Broken, "Ingress", i.Name, field+".name", fmt.Sprintf("Service %s has type ExternalName, which "+
-				"cannot be the backend of an Ingress", name))
+		if problem := route.ExternalProblem(i, b, s); problem != "" && !c.Foreign {
+			c.found(Broken, "Ingress", i.Name, field+".name", problem)
 		}
 	case !slices.ContainsFunc(s.Ports, has):
 		// ingress-nginx also takes the number of a targetPort.

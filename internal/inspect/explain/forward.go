@@ -56,7 +56,9 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	}
 	masqueraded := slices.ContainsFunc(t.r.Backends, func(c Choice) bool { return c.SourceWhy != unchanged })
 	if f.Kind == model.LoadBalancer || masqueraded || t.r.Verdict != Delivered || t.from.passesProxyRanges(t.r) {
-		t.followRequest()
+		if !t.followStream(s, f) {
+			t.followRequest()
+		}
 	}
 }
 

@@ -85,6 +85,9 @@ func (t *trace) followRequest() {
 	verdict := Refused
 	if e.Redirect || e.Answered || len(q.Backends) > 0 {
 		verdict = Delivered
+	} else if e.Pool != nil && e.Pool.Ready() {
+		verdict = Delivered
+		r.uncheckedf("whether %s answers, also with the header Host: %s", e.Pool.External, host)
 	}
 	r.end(verdict, "the Ingress proxy answers: %s", e.Outcome)
 	r.Advice = append(r.Advice, e.Advice...)

@@ -85,6 +85,9 @@ func (c *Call) tries() int {
 }
 
 func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
+	if err := p.followName(); err != nil {
+		return err
+	}
 	err := ErrNoBackend
 	for len(tried) < c.tries() {
 		e := c.choose(*p.endpoints.Load(), tried)

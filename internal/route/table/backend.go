@@ -123,6 +123,8 @@ type PoolName struct {
 	Port     uint16
 	PortName string
 	Upstream model.Upstream
+	// NoExternalNames says that the Service may not have the type ExternalName.
+	NoExternalNames bool
 }
 
 // IsZero reports whether n names no pool.
@@ -155,6 +157,7 @@ func (n PoolName) Compare(o PoolName) int {
 	a, b := n.Upstream, o.Upstream
 	return cmp.Or(cmp.Compare(n.Port, o.Port), cmp.Compare(n.PortName, o.PortName), cmp.Compare(a.Protocol, b.Protocol),
 		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.Connect, b.Connect), cmp.Compare(a.Read, b.Read),
+		model.CompareBool(n.NoExternalNames, o.NoExternalNames),
 		cmp.Compare(a.Send, b.Send), comparePointers(a.Trust, b.Trust), comparePointers(a.Client, b.Client),
 		a.TLS.Compare(b.TLS))
 }

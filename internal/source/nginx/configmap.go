@@ -32,6 +32,8 @@ type Global struct {
 	data      map[string]string // of the ConfigMap
 	named     NamedMaps         // only while it is read
 	inherited map[string]string // values for the annotations that an Ingress lacks
+
+	retryAnyMethod bool // requests such as POST are sent to a second backend too
 }
 
 // Installation is what an ingress-nginx was started with.
@@ -120,7 +122,8 @@ func ReadInstallation(in Installation) *Global {
 func (g *Global) readKeys(keys *reader) {
 	g.readCompression(keys)
 	g.readRedirectStatus(keys)
-	g.StreamSettings = keys.streamSettings()
+	g.readStreams(keys)
+	g.retryAnyMethod = keys.flag("retry-non-idempotent")
 	g.readConnections(keys)
 	g.readAccessLog(keys)
 	g.readTLS(keys)

@@ -79,8 +79,7 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 // among them, because they are never ignored.
 const unsupported = " " +
 	"enable-opentelemetry enable-rewrite-log fastcgi-index fastcgi-params-configmap " +
-	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span " +
-	"proxy-next-upstream-timeout "
+	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span "
 
 // Unsupported reports whether an annotation has an effect only in ingress-nginx.
 func Unsupported(annotation string) bool {

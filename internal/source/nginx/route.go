@@ -138,12 +138,7 @@ func (r *reader) backends() {
 	if r.text("proxy-next-upstream-tries") == "0" {
 		r.Policy.Tries = maxTries
 	}
-	switch conditions := r.text("proxy-next-upstream"); {
-	case conditions == "off":
-		r.Policy.Tries = 1
-	case strings.Contains(conditions, "http_") || strings.Contains(conditions, "non_idempotent"):
-		r.problem("proxy-next-upstream", "minato tries another backend only if one cannot be reached or does not answer")
-	}
+	r.nextUpstream()
 	if r.Policy.HashBy = r.hashBy(); r.flag("upstream-hash-by-subset") {
 		r.problem("upstream-hash-by-subset", "minato chooses a single backend for each text")
 	}
