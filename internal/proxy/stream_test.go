@@ -209,7 +209,7 @@ func (w *world) overPipe(c net.Conn) {
 		go (&http1.Server{Handler: w.chain, Silence: wait, Idle: wait, Log: w.cfg.Log}).Serve(w.t.Context(), c, about)
 		return
 	}
-	s := nethttp.NewServer(w.t.Context(), w.chain, wait, wait, w.cfg.Log)
+	s := nethttp.NewServer(w.t.Context(), w.chain, wait, wait, wait, w.cfg.Log)
 	s.Add(c, about, false)
 	w.t.Cleanup(func() { s.Shutdown(w.t.Context(), 0, func() {}) })
 }

@@ -125,7 +125,7 @@ func start(t testing.TB, change func(*Config)) *world {
 }
 
 var ownGoroutines = regexp.MustCompile(
-	`proxy\.\(\*(Server|acceptor|gatewayPorts)\)|internal/proxy/\w+\.\(\*|net/http\.\(\*persistConn\)`)
+	`proxy\.\(\*(Server|acceptor|targetPorts)\)|internal/proxy/\w+\.\(\*|net/http\.\(\*persistConn\)`)
 
 func stacks() string {
 	buf := make([]byte, 1<<20)

@@ -82,7 +82,7 @@ func newWorldWith(t *testing.T, policy model.IngressPolicy, all ...runtime.Objec
 	writer := statuswriter.NewIngressWriter(statuswriter.IngressConfig{
 		API:       statuswriter.API{Client: w.api, Source: objects, Board: board, Log: log, Events: record.NewFakeRecorder(1000)},
 		Listening: func(string) (route.Ports, bool) { return server.ListensAt() }, Changed: listening,
-		Settle: time.Millisecond,
+		Settle: time.Millisecond, ServesTarget: func(_ string, port uint16) (bool, bool) { return server.ServesTarget(port) },
 	})
 	loop := apply.New(apply.Config{Source: objects, Node: node, Publishers: []apply.Publisher{server}, Board: board, Log: log})
 	ctx, cancel := context.WithCancel(context.Background())

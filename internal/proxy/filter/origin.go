@@ -31,7 +31,7 @@ func identifyClient(x *exchange) bool {
 	if x.gateway != nil {
 		x.port = x.gateway.PublicText
 	}
-	if !conn.TLS && len(c.ProxyProtocol) > 0 && conn.LocalPort == route.UsualPorts.HTTPS {
+	if !conn.TLS && conn.LocalPort == route.UsualPorts.HTTPS {
 		x.scheme, x.port = "https", "443" // the load balancer has terminated TLS
 	}
 	if model.Within(c.TrustedProxies, x.addr) {

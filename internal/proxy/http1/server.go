@@ -2,6 +2,7 @@ package http1
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -18,7 +19,8 @@ import (
 // Server serves the connections of clients. Its fields must not change after the first call.
 type Server struct {
 	Handler message.Handler
-	Silence time.Duration // for the whole head of a request
+	Head    time.Duration // for the whole head of a request; 0: Silence
+	Silence time.Duration // in which a client sends or takes nothing
 	Idle    time.Duration // between requests
 	Log     *slog.Logger
 
@@ -58,7 +60,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	if c.headBegins {
 		c.headBegins = false
-		_ = c.SetReadDeadline(time.Now().Add(c.server.Silence)) // an error shows in Read
+		_ = c.SetReadDeadline(time.Now().Add(cmp.Or(c.server.Head, c.server.Silence))) // an error shows in Read
 	}
 	return c.Conn.Read(p)
 }
@@ -114,7 +116,7 @@ func (s *Server) Serve(ctx context.Context, socket net.Conn, about *message.Conn
 		c.Close()
 		s.track(c, false)
 	}()
-	for limit := s.Silence; c.await(limit) && c.serveBurst(); {
+	for limit := cmp.Or(s.Head, s.Silence); c.await(limit) && c.serveBurst(); {
 		limit = s.Idle - s.busyTime()
 	}
 }

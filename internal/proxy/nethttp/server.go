@@ -36,9 +36,9 @@ type client struct {
 
 type clientKey struct{}
 
-// NewServer starts a Server, which runs until Shutdown. A client has the time silence for the head of a request, and
-// idle between requests. Requests and tunnels are cancelled when ctx ends.
-func NewServer(ctx context.Context, h message.Handler, silence, idle time.Duration, log *slog.Logger) *Server {
+// NewServer starts a Server, which runs until Shutdown. A client has the time head for the head of a request,
+// silence within a body, and idle between requests. Requests and tunnels are cancelled when ctx ends.
+func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.Duration, log *slog.Logger) *Server {
 	s := &Server{life: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*client{}}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -58,7 +58,7 @@ func NewServer(ctx context.Context, h message.Handler, silence, idle time.Durati
 			delete(s.clients, c)
 			return context.WithValue(ctx, clientKey{}, client)
 		},
-		ReadHeaderTimeout: silence,
+		ReadHeaderTimeout: head,
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    message.MaxRequestHead - 4<<10, // it allows 4 KB more
 		Protocols:         protocols,

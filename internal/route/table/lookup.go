@@ -126,6 +126,14 @@ func (p *Port) Certificate(sni string) *model.Certificate {
 	if t := p.HostTLS(sni); t != nil && t.Certificate != nil {
 		return t.Certificate
 	}
+	return p.DefaultCertificate(sni)
+}
+
+// DefaultCertificate returns the certificate for a server name whose host has none; nil if there is none.
+func (p *Port) DefaultCertificate(sni string) *model.Certificate {
+	if h := p.Host(sni); h != nil && h.DefaultCertificate != nil {
+		return h.DefaultCertificate
+	}
 	if l := p.Listener(sni); l != nil {
 		return l.Certificate
 	}

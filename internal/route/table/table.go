@@ -95,6 +95,8 @@ type Host struct {
 	FallThrough bool
 	TLS         *TLS           // nil: nobody has configured TLS for the host
 	Security    *model.HostTLS // nil: it asks nothing of connections
+	// DefaultCertificate is that of its class, and comes before that of the listener; usually nil.
+	DefaultCertificate *model.Certificate
 	// Passthrough is the rule for TLS connections that go to a backend as they are; nil: the proxy terminates TLS.
 	Passthrough *Rule
 	Streams     []*Rule // all rules for TLS connections, in their order; the first one is Passthrough
