@@ -96,8 +96,8 @@ func (n *Node) Settled() bool {
 	return known && (n.ingress == nil || n.ingress.GatewaysSettled())
 }
 
-// ServesTarget reports whether the HTTP proxy listens at the target port of a Gateway. known is false while it has not
-// decided that.
+// ServesTarget reports whether the HTTP proxy listens at a target port of a Gateway or a class. known is false while
+// it has not decided that.
 func (n *Node) ServesTarget(port uint16) (listening, known bool) {
 	if n.ingress == nil {
 		return false, true

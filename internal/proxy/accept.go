@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,25 +13,27 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/internal/proxy/http1"
 	"minato/internal/proxy/message"
-	"minato/internal/proxy/nethttp"
 	"minato/internal/proxy/wire"
 	"minato/internal/route"
 	"minato/internal/route/table"
 )
 
-// acceptor takes the connections of clients, and gives each to an engine. There is one for all Ingresses, and one for
-// each port of a Gateway.
+// acceptor takes the connections of clients, and gives each to an engine. There is one for the shared address, and one
+// for each target port of a Gateway or a class.
 type acceptor struct {
 	server    *Server
-	ports     route.Ports          // of Ingresses
+	front     *front
+	ports     route.Ports          // of the shared address
 	gateway   *message.GatewayPort // nil: it is for Ingresses
 	listeners []net.Listener
 	errs      chan error
-	tls       *terminator
-	own       *http1.Server
-	standard  *nethttp.Server
+
+	mu       sync.Mutex
+	engines  map[model.Connections]*engines
+	running  sync.WaitGroup // the engines
+	stopping chan struct{}  // closed by stop, after it has set linger
+	linger   time.Duration
 
 	life       context.Context // of connections and their requests
 	endLife    context.CancelFunc
@@ -40,14 +43,12 @@ type acceptor struct {
 	served     sync.WaitGroup // the connections that have their goroutine here
 }
 
-func newAcceptor(ctx context.Context, s *Server, gateway *message.GatewayPort, plain, secure []net.Listener) *acceptor {
-	times := s.cfg.Timeouts
+func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.GatewayPort,
+	plain, secure []net.Listener) *acceptor {
 	a := &acceptor{server: s, listeners: append(plain, secure...), errs: make(chan error, len(plain)+len(secure)),
-		gateway: gateway, tls: newTerminator(s.Plan, s.cfg.Default),
-		own: &http1.Server{Handler: s.chain, Silence: times.Client, Idle: times.Idle, Log: s.cfg.Log}}
+		front: s.frontOf(class), gateway: gateway, engines: map[model.Connections]*engines{}, stopping: make(chan struct{})}
 	a.life, a.endLife = context.WithCancel(context.WithoutCancel(ctx))
 	a.opening, a.endOpening = context.WithCancel(a.life)
-	a.standard = nethttp.NewServer(a.life, s.chain, times.Client, times.Idle, s.cfg.Log)
 	for i, l := range a.listeners {
 		a.unopened.Go(func() { a.accept(l, i >= len(plain)) })
 	}
@@ -60,7 +61,7 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 		switch errno, _ := errors.AsType[syscall.Errno](err); {
 		case err == nil:
 			a.unopened.Add(1)
-			a.served.Go(func() { a.serve(c, secure) })
+			a.served.Go(func() { a.serve(a.server.counted(c, a.controller()), secure) })
 		case errno.Temporary(): // such as too many open files
 			time.Sleep(10 * time.Millisecond)
 		default:
@@ -82,7 +83,7 @@ func (a *acceptor) serve(socket net.Conn, secure bool) {
 		return
 	}
 	if c.passthrough == nil && (c.http2 || a.server.cfg.Engine == route.EngineStandard) {
-		a.standard.Add(c.Conn, c.about, c.http2)
+		c.engines.standard.Add(c.Conn, c.about, c.http2)
 		a.unopened.Done()
 		return
 	}
@@ -90,9 +91,9 @@ func (a *acceptor) serve(socket net.Conn, secure bool) {
 	defer socket.Close()
 	defer context.AfterFunc(a.life, closeSocket)()
 	if c.passthrough != nil {
-		a.server.chain.PassThrough(a.life, c.Conn, c.about, c.passthrough, c.terminated)
+		a.front.chain.PassThrough(a.life, c.Conn, c.about, c.passthrough, c.terminated)
 	} else {
-		a.own.Serve(a.life, c.Conn, c.about)
+		c.engines.own.Serve(a.life, c.Conn, c.about)
 	}
 }
 
@@ -100,6 +101,7 @@ func (a *acceptor) serve(socket net.Conn, secure bool) {
 type opened struct {
 	net.Conn
 	about       *message.Conn
+	engines     *engines
 	http2       bool
 	passthrough *table.Rule // nil unless a backend gets the whole connection
 	terminated  bool        // the proxy has terminated TLS
@@ -110,14 +112,20 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	cfg := &a.server.cfg
 	c.about = &message.Conn{Peer: addrOf(socket.RemoteAddr()).Addr(), LocalPort: addrOf(socket.LocalAddr()).Port(),
 		Gateway: a.gateway}
-	if err := a.server.admit(socket, c.about); err != nil {
+	if err := a.admit(socket, c.about.Peer.WithZone("")); err != nil {
 		return c, err
 	}
 	if c.Conn, err = wire.New(socket, cfg.Timeouts.Client); err != nil {
 		return c, err
 	}
-	if model.Within(cfg.ProxyProtocol, c.about.Peer) {
-		if c.Conn, err = readBalancer(c.Conn, c.about); err != nil {
+	var settings model.Connections
+	class := a.controller()
+	if class != nil {
+		settings = class.Connections
+	}
+	c.engines = a.enginesFor(settings)
+	if b, expected := a.server.balancerAt(c.about.Peer, class); expected {
+		if c.Conn, err = b.read(c.Conn, c.about); err != nil {
 			if !secure && errors.Is(err, errProxyHeader) {
 				_, _ = io.WriteString(socket, "HTTP/1.0 400 Bad Request\r\n\r\nThis port expects the PROXY protocol.\n")
 			}
@@ -125,12 +133,12 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 		}
 	}
 	c.about.PeerText = c.about.Peer.String()
-	if err := c.SetReadDeadline(time.Now().Add(cfg.Timeouts.Client)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(settings.Head, cfg.Timeouts.Client))); err != nil {
 		return c, err
 	}
 	if secure {
-		err = a.tls.handshake(&c)
-	} else {
+		err = c.engines.tls.handshake(&c)
+	} else if !settings.NoHTTP2 {
 		c.Conn, c.http2, err = sniff(c.Conn)
 	}
 	if err != nil {
@@ -175,9 +183,9 @@ func (a *acceptor) stop(grace, linger time.Duration) {
 	defer a.endLife()
 	defer time.AfterFunc(grace, a.endLife).Stop()
 	defer time.AfterFunc(lastOpening, a.endOpening).Stop()
-	var engines sync.WaitGroup
-	engines.Go(func() { a.own.Shutdown(a.life, linger, lastOpening) })
-	engines.Go(func() { a.standard.Shutdown(a.life, linger, a.unopened.Wait) })
-	engines.Wait()
+	a.linger = linger
+	close(a.stopping)
+	a.unopened.Wait() // these connections may still start engines
+	a.running.Wait()
 	a.served.Wait()
 }

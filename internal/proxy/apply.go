@@ -39,6 +39,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.show(s.planned.Hold(held, s.Plan()))
 	s.streams.Follow(s.planned)
 	s.fed.Store(true)
+	s.classes.changed.Notify()
 	if next.GatewayAPI.Known { // a part of the routes would give wrong errors 404
 		s.gateways.changed.Notify()
 	}
@@ -56,6 +57,8 @@ func (s *Server) show(p *route.Plan) {
 	s.routes.Store(&filter.Routes{Plan: p, Pools: pools})
 	closeGone()
 	for _, source := range p.DeletedSources(old.Plan) {
-		s.chain.Forget(source)
+		for _, chain := range s.chains() {
+			chain.Forget(source)
+		}
 	}
 }

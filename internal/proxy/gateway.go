@@ -17,28 +17,34 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// ServesTarget reports whether the Server listens at the target port of a Gateway. known is false until it has tried
-// the ports of all Gateways once, and again when it stops.
+// ServesTarget reports whether the Server listens at a target port of a Gateway or a class. known is false until it has
+// tried all ports of that kind once, and again when it stops.
 func (s *Server) ServesTarget(port uint16) (listening, known bool) {
 	g := s.gateways
+	if model.IsClassTarget(int(port)) {
+		g = s.classes
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	problem, tried := g.problems[port]
 	return tried && problem == "", g.settled
 }
 
-// GatewaysSettled reports whether the Server has tried the ports of all Gateways once.
+// GatewaysSettled reports whether the Server has tried the target ports of all Gateways and classes once.
 func (s *Server) GatewaysSettled() bool {
-	_, known := s.ServesTarget(0)
-	return known
+	_, gateways := s.ServesTarget(model.FirstTargetPort)
+	_, classes := s.ServesTarget(model.FirstClassTarget)
+	return gateways && classes
 }
 
-// gatewayPorts listens at the target ports of Gateways. Each port has a goroutine, so none waits for another.
-type gatewayPorts struct {
+// targetPorts listens at the target ports of Gateways, or of classes. Each port has a goroutine, so none waits for
+// another.
+type targetPorts struct {
 	server  *Server
-	changed wake.Signal // a plan was published that knows all Gateways
+	changed wake.Signal // a plan was published that knows all owners
+	changes socketChanges
 
-	sockets map[uint16]*gatewaySocket // only for run
+	sockets map[uint16]*targetSocket // only for run
 	serving sync.WaitGroup
 
 	mu       sync.Mutex
@@ -46,21 +52,43 @@ type gatewayPorts struct {
 	settled  bool
 }
 
-// gatewaySocket is a target port while it has one owner.
-type gatewaySocket struct {
-	owner    message.GatewayPort
-	secure   bool
+// socketChanges calls follow for the target ports that may differ between two plans. use is nil for a free port.
+type socketChanges func(last, plan *route.Plan, follow func(number uint16, use *targetUse))
+
+// targetUse says whose a target port is.
+type targetUse struct {
+	gateway message.GatewayPort // zero: it belongs to class
+	class   string
+	secure  bool
+}
+
+func gatewayUse(p *table.Port) *targetUse {
+	return &targetUse{secure: p.TLS, gateway: message.GatewayPort{Name: p.Owner, Target: p.Number, Public: p.Public,
+		PublicText: strconv.Itoa(int(p.Public))}}
+}
+
+func (u targetUse) String() string {
+	if u.class != "" {
+		return fmt.Sprintf("port %d of class %s", route.IngressPort(u.secure), u.class)
+	}
+	return fmt.Sprintf("port %d of Gateway %s", u.gateway.Public, u.gateway.Name)
+}
+
+// targetSocket is a target port while it has one owner.
+type targetSocket struct {
+	targetUse
+	number   uint16
 	remove   chan struct{} // closed when the plan no longer has the port
 	released chan struct{} // closed when the number is free again
 }
 
-func newGatewayPorts(s *Server) *gatewayPorts {
-	return &gatewayPorts{server: s, changed: wake.New(), sockets: map[uint16]*gatewaySocket{},
+func newTargetPorts(s *Server, changes socketChanges) *targetPorts {
+	return &targetPorts{server: s, changed: wake.New(), changes: changes, sockets: map[uint16]*targetSocket{},
 		problems: map[uint16]string{}}
 }
 
 // run follows the plans until ctx ends, and returns when no connection is left.
-func (g *gatewayPorts) run(ctx context.Context) {
+func (g *targetPorts) run(ctx context.Context) {
 	defer g.serving.Wait()
 	defer g.setSettled(false)
 	for followed := route.New(model.Empty()); ; {
@@ -71,23 +99,17 @@ func (g *gatewayPorts) run(ctx context.Context) {
 		}
 		plan := g.server.Plan()
 		var tried sync.WaitGroup
-		plan.PortChanges(followed, func(number uint16, p *table.Port) { g.follow(ctx, number, p, &tried) })
+		g.changes(followed, plan, func(number uint16, use *targetUse) { g.follow(ctx, number, use, &tried) })
 		tried.Wait()
 		followed = plan
 		g.setSettled(true)
 	}
 }
 
-// follow opens or closes the socket of a port, which may be nil. A new owner gets a new socket, so that it inherits no
-// connection.
-func (g *gatewayPorts) follow(ctx context.Context, number uint16, p *table.Port, tried *sync.WaitGroup) {
-	var next *gatewaySocket
-	if p != nil && model.IsTargetPort(int(number)) {
-		next = &gatewaySocket{secure: p.TLS, owner: message.GatewayPort{Name: p.Owner, Target: number, Public: p.Public,
-			PublicText: strconv.Itoa(int(p.Public))}}
-	}
+// follow opens or closes the socket of a port. A new owner gets a new socket, so that it inherits no connection.
+func (g *targetPorts) follow(ctx context.Context, number uint16, use *targetUse, tried *sync.WaitGroup) {
 	if old := g.sockets[number]; old != nil {
-		if next != nil && next.owner == old.owner && next.secure == old.secure {
+		if use != nil && *use == old.targetUse {
 			return
 		}
 		close(old.remove)
@@ -98,8 +120,8 @@ func (g *gatewayPorts) follow(ctx context.Context, number uint16, p *table.Port,
 		g.mu.Unlock()
 		g.server.cfg.OnChange()
 	}
-	if next != nil {
-		next.remove, next.released = make(chan struct{}), make(chan struct{})
+	if use != nil {
+		next := &targetSocket{*use, number, make(chan struct{}), make(chan struct{})}
 		g.sockets[number] = next
 		tried.Add(1)
 		g.serving.Go(func() { g.serve(ctx, next, sync.OnceFunc(tried.Done)) })
@@ -107,21 +129,21 @@ func (g *gatewayPorts) follow(ctx context.Context, number uint16, p *table.Port,
 }
 
 // serve keeps a socket open until it is removed or ctx ends. It calls tried after each attempt to open it.
-func (g *gatewayPorts) serve(ctx context.Context, socket *gatewaySocket, tried func()) {
+func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried func()) {
 	for {
 		var again <-chan time.Time
 		open, err := g.listen(ctx, socket)
 		if err != nil {
 			again = time.After(relisten)
 		}
-		g.report(socket.owner, err)
+		g.report(socket, err)
 		tried()
 		grace, linger := min(g.server.cfg.Grace, leastGrace), time.Duration(0)
 		select {
 		case <-again:
 			continue
 		case err := <-open.failed():
-			g.report(socket.owner, err)
+			g.report(socket, err)
 			open.stop(0, 0)
 			continue
 		case <-ctx.Done():
@@ -137,49 +159,57 @@ func (g *gatewayPorts) serve(ctx context.Context, socket *gatewaySocket, tried f
 	}
 }
 
-func (g *gatewayPorts) listen(ctx context.Context, socket *gatewaySocket) (*acceptor, error) {
+func (g *targetPorts) listen(ctx context.Context, socket *targetSocket) (*acceptor, error) {
 	var secure []net.Listener
-	plain, _, err := g.server.listenAt(ctx, socket.owner.Target, socket.owner.Target)
+	plain, _, err := g.server.listenAt(ctx, socket.number, socket.number)
 	if err != nil {
 		return nil, err
 	}
 	if socket.secure {
 		plain, secure = nil, plain
 	}
-	return newAcceptor(ctx, g.server, &socket.owner, plain, secure), nil
+	gateway := &socket.gateway
+	if socket.class != "" {
+		gateway = nil
+	}
+	return newAcceptor(ctx, g.server, socket.class, gateway, plain, secure), nil
 }
 
 // report records why a port is not served; err is nil if it is.
-func (g *gatewayPorts) report(port message.GatewayPort, err error) {
+func (g *targetPorts) report(port *targetSocket, err error) {
 	problem := ""
 	if err != nil {
-		problem = fmt.Sprintf("port %d of Gateway %s is not served: %v", port.Public, port.Name, err)
+		problem = fmt.Sprintf("%s is not served: %v", port.targetUse, err)
 	}
 	g.mu.Lock()
-	before, tried := g.problems[port.Target]
-	g.problems[port.Target] = problem
+	before, tried := g.problems[port.number]
+	g.problems[port.number] = problem
 	g.mu.Unlock()
 	if tried && before == problem {
 		return
 	}
 	if err != nil {
-		g.server.cfg.Log.Warn("gateway: not listening", "problem", problem)
+		kind := "gateway"
+		if port.class != "" {
+			kind = "ingress"
+		}
+		g.server.cfg.Log.Warn(kind+": not listening", "problem", problem)
 	}
 	g.server.cfg.OnChange()
 }
 
-func (g *gatewayPorts) setSettled(settled bool) {
+func (g *targetPorts) setSettled(settled bool) {
 	g.mu.Lock()
-	before := g.settled
+	before, unused := g.settled, g == g.server.classes && len(g.problems) == 0 // nobody waits for a class then
 	g.settled = settled
 	g.mu.Unlock()
-	if before != settled {
+	if before != settled && !unused {
 		g.server.cfg.OnChange()
 	}
 }
 
 // allProblems says why ports are not served, in the order of their numbers.
-func (g *gatewayPorts) allProblems() (all []string) {
+func (g *targetPorts) allProblems() (all []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, number := range slices.Sorted(maps.Keys(g.problems)) {

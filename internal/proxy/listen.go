@@ -23,7 +23,7 @@ func (s *Server) open(ctx context.Context) (*acceptor, error) {
 		closeAll(plain)
 		return nil, err
 	}
-	a := newAcceptor(ctx, s, nil, plain, secure)
+	a := newAcceptor(ctx, s, "", nil, plain, secure)
 	a.ports = route.Ports{HTTP: http, HTTPS: https}
 	return a, nil
 }

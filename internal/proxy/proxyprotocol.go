@@ -3,13 +3,16 @@ package proxy
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
 )
@@ -25,20 +28,50 @@ func addrOf(a net.Addr) netip.AddrPort {
 // proxyHeaderTime is how long a header may take, as in ingress-nginx.
 const proxyHeaderTime = 5 * time.Second
 
-// readBalancer reads the header of the PROXY protocol (haproxy.org, doc/proxy-protocol.txt), version 1 or 2, in which a
-// load balancer names its client. All connections from the balancers' addresses must begin so, and those of others
-// never do. Guessing would let clients choose their address.
-func readBalancer(c net.Conn, about *message.Conn) (rest net.Conn, err error) {
-	if err := c.SetReadDeadline(time.Now().Add(proxyHeaderTime)); err != nil {
+// balancer is a peer whose connections begin with a header of the PROXY protocol (haproxy.org, doc/proxy-protocol.txt),
+// version 1 or 2, in which it names its client.
+type balancer struct {
+	limit    time.Duration // for the header
+	believed bool
+	optional bool // the header may be missing
+}
+
+// balancerAt says whether a peer must send a header at the port of a class, which may be nil. The peer's address or the
+// port decides that, because guessing would let clients choose their address.
+func (s *Server) balancerAt(peer netip.Addr, class *model.Controller) (b balancer, expected bool) {
+	b.limit = proxyHeaderTime
+	if class != nil {
+		b.limit = cmp.Or(class.Connections.ProxyHeader, b.limit)
+	}
+	if ranges := s.cfg.ProxyProtocol; len(ranges) > 0 || class == nil || class.Placement == model.AtSharedAddress {
+		b.believed = true
+		return b, model.Within(ranges, peer)
+	}
+	// The proxy itself sends none when it asks one of its own hosts for auth-url.
+	b.believed, b.optional = model.Within(class.Edge.Trusted, peer.WithZone("")), slices.Contains(s.cfg.Addrs, peer)
+	return b, class.Edge.ProxyProtocol
+}
+
+// read reads the header, and returns the connection without it.
+func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(b.limit)); err != nil {
 		return nil, err
 	}
 	r := bufio.NewReaderSize(c, 128)
-	from, to, err := readProxyHeader(r)
-	if from.IsValid() {
-		about.Peer, about.LocalPort = from.Addr().Unmap(), to.Port()
+	if !b.optional || !beginsOtherwise(r) {
+		var from, to netip.AddrPort
+		if from, to, err = readProxyHeader(r); from.IsValid() && b.believed {
+			about.Peer, about.LocalPort = from.Addr().Unmap(), to.Port()
+		}
 	}
 	buffered, _ := r.Peek(r.Buffered())
 	return wire.WithPrefix(c, buffered), err
+}
+
+// beginsOtherwise reports whether the first bytes are not those of a header. No request or handshake is shorter.
+func beginsOtherwise(r *bufio.Reader) bool {
+	start, err := r.Peek(len(proxySignature))
+	return err == nil && !bytes.Equal(start, proxySignature) && !bytes.HasPrefix(start, []byte("PROXY "))
 }
 
 var (

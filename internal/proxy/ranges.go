@@ -11,21 +11,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/model"
-	"minato/internal/proxy/message"
 )
 
 var (
 	errOutsideRanges = errors.New("the client is outside loadBalancerSourceRanges")
-	errPastService   = errors.New("the client has not come through the Service of the Gateway")
+	errPastService   = errors.New("the client has not come through the Service of the Gateway or the class")
 )
 
-// admit says why a new connection is refused; nil if it is not. The ranges of a Gateway are applied at its Service, so
-// clients from outside must not get past that Service by the address of a node.
-func (s *Server) admit(socket net.Conn, about *message.Conn) error {
-	switch peer := about.Peer.WithZone(""); {
-	case about.Gateway == nil && !s.admitsPeer(peer):
+// admit says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its Service
+// has the ranges. So clients from outside must not get past that Service by the address of a node.
+func (a *acceptor) admit(socket net.Conn, peer netip.Addr) error {
+	s, ownAddress := a.server, a.gateway != nil || a.front.class != ""
+	switch {
+	case a.gateway == nil && !s.admitsPeer(a.front.class, peer):
 		return errOutsideRanges
-	case about.Gateway != nil && s.cfg.Pod == nil && !translated(socket) && !s.inCluster(peer):
+	case ownAddress && s.cfg.Pod == nil && !translated(socket) && !s.inCluster(peer):
 		return errPastService
 	}
 	return nil
@@ -33,8 +33,8 @@ func (s *Server) admit(socket net.Conn, about *message.Conn) error {
 
 // admitsPeer reports whether the source ranges of the Service in front let a peer in. It judges the peer of the
 // connection, as the dataplane does at the load balancer address, so no header can get a client in.
-func (s *Server) admitsPeer(peer netip.Addr) bool {
-	front := model.IngressService
+func (s *Server) admitsPeer(class string, peer netip.Addr) bool {
+	front := model.ClassService(class)
 	if s.cfg.Pod != nil {
 		front = s.cfg.Pod.RangesOf
 	}

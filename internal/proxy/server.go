@@ -9,9 +9,9 @@
 // The files, in reading order:
 //
 //	server.go         listens while there are Ingresses; apply.go takes over the plans of package route
-//	gateway.go        listens at each port of a Gateway
+//	gateway.go        listens at each target port of a Gateway, or of a class with its own address (class.go)
 //	listen.go         opens the ports
-//	accept.go         gives each connection to an engine, if its client is in the source ranges (ranges.go)
+//	accept.go         gives each connection to an engine (engines.go), if the source ranges admit it (ranges.go)
 //	proxyprotocol.go  reads who the client of a load balancer is
 //	tls.go            terminates TLS, or leaves that to a backend; certificate.go makes the default certificate
 //	gatewaytls.go     decides the same by the listeners of a Gateway
@@ -136,7 +136,8 @@ type Server struct {
 	state  atomic.Pointer[state] // of listening
 	end    context.CancelFunc    // of dials to backends
 
-	gateways *gatewayPorts
+	gateways, classes *targetPorts
+	fronts            classFronts
 
 	streams *stream.Server
 
@@ -164,7 +165,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	life, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.Empty())}
-	s.gateways = newGatewayPorts(s)
+	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
 	dialer := &upstream.Dialer{Netns: cfg.Netns, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
 		Standard: cfg.Engine == route.EngineStandard}
 	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,
@@ -203,8 +204,14 @@ func (s *Server) idle() bool {
 
 // Problem says why it does not listen although it should, empty when all is well.
 func (s *Server) Problem() string {
-	all := s.gateways.allProblems()
+	all := append(s.classes.allProblems(), s.gateways.allProblems()...)
 	all = append(all, s.streams.Problems()...)
+	plan := s.Plan()
+	for _, class := range plan.Classes() {
+		if problem := plan.Unreachable(class); problem != "" && !plan.At(class).Empty() {
+			all = append(all, problem)
+		}
+	}
 	if problem := s.state.Load().problem; problem != "" {
 		all = append([]string{problem}, all...)
 	}
@@ -224,10 +231,11 @@ func (s *Server) setState(n state) {
 // is tried again. All that it started is gone when it returns.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.close()
-	var gateways sync.WaitGroup
-	defer gateways.Wait()
-	gateways.Go(func() { s.gateways.run(ctx) })
-	gateways.Go(func() { s.streams.Run(ctx, s.streamGrace) })
+	var targets sync.WaitGroup
+	defer targets.Wait()
+	targets.Go(func() { s.gateways.run(ctx) })
+	targets.Go(func() { s.classes.run(ctx) })
+	targets.Go(func() { s.streams.Run(ctx, s.streamGrace) })
 	var open *acceptor
 	for {
 		var again <-chan time.Time
@@ -278,7 +286,9 @@ func (s *Server) lastTimes() (grace, lingering time.Duration) {
 // close ends every connection to backends.
 func (s *Server) close() {
 	s.end()
-	s.chain.Close()
+	for _, chain := range s.chains() {
+		chain.Close()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.routes.Load().Pools.Close()

@@ -160,3 +160,21 @@ func (p *Plan) ClassProblems(c *model.Controller) []string {
 	}
 	return all
 }
+
+// AllClassProblems lists what is wrong with the classes. Each text names its class.
+func (p *Plan) AllClassProblems() (all []string) {
+	for _, c := range p.snapshot.Controllers {
+		for _, problem := range p.ClassProblems(c) {
+			all = append(all, fmt.Sprintf("class %s: %s", c.Class, problem))
+		}
+		if problem := p.Unreachable(c.Class); c.Placement == model.AtOwnAddress && problem != "" {
+			all = append(all, problem)
+		}
+	}
+	return all
+}
+
+// DefaultCertificate returns the certificate for a host that has none of its own; nil for that of the proxy.
+func (p *Plan) DefaultCertificate(host string) *model.Certificate {
+	return p.Port(ingress.HTTPSPort).DefaultCertificate(table.Hostname(host))
+}

@@ -141,8 +141,12 @@ func (u *poolUses) count(rules []*table.Rule, by int, stale map[table.PoolName]b
 	}
 }
 
-// Empty reports whether there is no Ingress to serve at the plan's address.
-func (p *Plan) Empty() bool { return p.ingresses.Empty() }
+// Empty reports whether there is nothing to serve at the plan's address: no Ingress, and no stream.
+func (p *Plan) Empty() bool {
+	return p.ingresses.Empty() && !slices.ContainsFunc(p.snapshot.Controllers, func(c *model.Controller) bool {
+		return len(c.Streams) > 0 && (c.Class == p.class || p.class == "" && c.Placement != model.AtOwnAddress)
+	})
+}
 
 // Backends returns the backends behind a port of any Service, of which no rule needs to know.
 func (p *Plan) Backends(n model.ServiceName, port uint16) []*model.Backend {

@@ -25,15 +25,8 @@ func (p *Plan) WriteText(w io.Writer) error {
 	for _, pool := range p.Pools() {
 		pool.writeText(&b)
 	}
-	for _, c := range p.snapshot.Controllers {
-		for _, problem := range p.ClassProblems(c) {
-			fmt.Fprintf(&b, "problem class %s: %s\n", c.Class, problem)
-		}
-	}
-	for _, class := range p.Classes() {
-		if problem := p.Unreachable(class); problem != "" {
-			fmt.Fprintf(&b, "problem %s\n", problem)
-		}
+	for _, problem := range p.AllClassProblems() {
+		fmt.Fprintf(&b, "problem %s\n", problem)
 	}
 	for i := range p.snapshot.Ingresses() {
 		for _, problem := range p.Problems(i.Name) {

@@ -37,7 +37,7 @@ func (p Policy) placeController(c *model.Controller) {
 
 // missesProxyProtocol reports whether a class asks for the PROXY protocol at an address where it cannot decide that.
 func (p Policy) missesProxyProtocol(c *model.Controller) bool {
-	return slices.Contains(c.Forwarding, "use-proxy-protocol") && c.Placement == model.AtSharedAddress && !p.TrustsProxies
+	return c.Edge.ProxyProtocol && c.Placement == model.AtSharedAddress && !p.TrustsProxies
 }
 
 func (p Policy) noProxyProtocol(class string) string {

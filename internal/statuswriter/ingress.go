@@ -16,7 +16,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
 	routes "minato/internal/route"
 	"minato/internal/source"
@@ -33,10 +32,12 @@ type IngressConfig struct {
 	// nil: the proxies run on a cluster, whose manifests have the IngressClass and the Service in front,
 	// whose selector makes Kubernetes keep the endpoints. Then the writer only writes the status of Ingresses.
 	Listening func(node string) (ports routes.Ports, known bool)
-	HostPorts *HostPorts      // nil: no pod has a port of a proxy
-	Changed   <-chan struct{} // receives when a result of Listening or HostPorts has changed
-	Pods      *IngressPods    // nil: the proxies run in the namespaces of the nodes
-	Settle    time.Duration   // how long a problem must last before it is reported; 2 s if left out
+	// ServesTarget is Listening for a target port of a class with its own address. nil: their Services are not written.
+	ServesTarget func(node string, port uint16) (listening, known bool)
+	HostPorts    *HostPorts      // nil: no pod has a port of a proxy
+	Changed      <-chan struct{} // receives when a result of Listening or HostPorts has changed
+	Pods         *IngressPods    // nil: the proxies run in the namespaces of the nodes
+	Settle       time.Duration   // how long a problem must last before it is reported; 2 s if left out
 }
 
 // IngressWriter writes the addresses of the HTTP proxies into the status of every Ingress of minato, records Events
@@ -47,18 +48,21 @@ type IngressWriter struct {
 	plan     *routes.Plan
 	problems problems[ingressProblem]
 	taken    problems[takenPort]
-	wanted   time.Time                          // since when there is an Ingress to serve; zero: there is none
-	classed  bool                               // the IngressClass exists, or is not needed
-	given    map[model.IngressName][]netip.Addr // addresses in the status of Ingresses that are or were served here
+	wanted   time.Time                           // since when there is an Ingress to serve; zero: there is none
+	classed  bool                                // the IngressClass exists, or is not needed
+	given    map[model.IngressName]ingressStatus // of Ingresses that are or were served here
 	written  ingressState
 	pods     podsState // only with IngressConfig.Pods
 	logged   string    // problem of the default certificate
+
+	classes       map[string]*classState // those with their own addresses
+	classProblems map[classProblem]bool  // that were logged
 }
 
 // ingressState is everything on which the status of Ingresses and the Events about them depend.
 type ingressState struct {
-	version        int // of the plan
-	addrs, nowhere string
+	version   int // of the plan
+	locations string
 }
 
 type ingressProblem struct {
@@ -77,7 +81,7 @@ type proxy struct {
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	cfg.Settle = cmp.Or(cfg.Settle, settleTime)
 	return &IngressWriter{cfg: cfg, plan: routes.New(model.Empty()), problems: problems[ingressProblem]{},
-		taken: problems[takenPort]{}, given: map[model.IngressName][]netip.Addr{}}
+		taken: problems[takenPort]{}, classes: map[string]*classState{}}
 }
 
 // Run writes until ctx ends, and then returns nil.
@@ -108,67 +112,88 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 // that an earlier round has returned. due says that this time has come.
 func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) (after time.Duration, err error) {
 	w.plan = w.plan.Next(s)
+	w.logClasses(s)
 	if w.cfg.Pods != nil {
 		return w.roundForPods(ctx, s, due)
 	}
-	nodes := w.leaveOutTaken(w.listening(s))
+	nodes := w.leaveOutTaken(w.listening(s, s.Service(Front), w.cfg.Listening))
+	var errs []error
 	if w.cfg.Listening != nil {
 		if err := w.ensureClass(ctx); err != nil {
 			return 0, err
 		}
-		if err := w.front(ctx, s, nodes); err != nil {
-			return 0, err
-		}
+		errs = append(errs, w.sharedFront(ctx, s, nodes))
 	}
-	addrs, wait := w.addresses(s, nodes)
-	nowhere := ""
-	switch {
-	case len(addrs) > 0 || wait > 0:
+	if w.cfg.ServesTarget != nil {
+		errs = append(errs, w.classFronts(ctx, s))
+	}
+	at := map[string]location{}
+	var wait time.Duration
+	at[""], wait = w.locateShared(s, nodes)
+	for _, class := range w.plan.Classes() {
+		l, left := w.locateClass(s, class)
+		at[class], wait = l, earlier(wait, left)
+	}
+	state := ingressState{w.plan.Version(), fmt.Sprint(at)}
+	if state == w.written && wait == 0 && !due {
+		return 0, errors.Join(errs...) // only endpoints have changed
+	}
+	w.written = ingressState{}
+	if err = w.writeStatuses(ctx, s, at); err == nil && wait == 0 {
+		w.written = state
+	}
+	return earlier(wait, w.report(s, at)), errors.Join(append(errs, err)...)
+}
+
+// locateShared returns the address that classes share. wait is how long a load balancer still has to give one.
+func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxy) (at location, wait time.Duration) {
+	at.status.addrs, wait = w.addresses(s, nodes)
+	switch at.keep = wait > 0; {
+	case !at.status.empty() || at.keep:
 	case w.cfg.Listening == nil:
-		nowhere = fmt.Sprintf("it has no address, because Service %s has no ready endpoint; install the manifests of "+
+		at.nowhere = fmt.Sprintf("it has no address, because Service %s has no ready endpoint; install the manifests of "+
 			"minato-agent, and see whether its pods are ready", Front)
 	case len(nodes) > 0:
-		nowhere = fmt.Sprintf(
+		at.nowhere = fmt.Sprintf(
 			"it has no address: another program has port 80 or 443 of the node, and Service %s has no address of its own; "+
 				"give load balancers a range (minato up --lb-range), or stop that program and start minato again", Front)
 	}
 	if f := s.Service(Front); f != nil {
 		if text, stranded := w.cfg.outside(s.LoadBalancing, f.LoadBalancerAddrs); stranded {
-			nowhere = "its address " + text
+			at.nowhere = "its address " + text
 		}
 	}
-	state := ingressState{w.plan.Version(), fmt.Sprint(addrs), nowhere}
-	if state == w.written && wait == 0 && !due {
-		return 0, nil // only endpoints have changed
-	}
-	w.written = ingressState{}
+	return at, wait
+}
+
+// writeStatuses gives each Ingress the location of its address.
+func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, at map[string]location) error {
 	var errs []error
-	given := map[model.IngressName][]netip.Addr{}
+	given := map[model.IngressName]ingressStatus{}
 	for i := range s.Ingresses() {
-		want := addrs
+		want, has := published(i), statusOf(i)
 		switch had, ours := w.given[i.Name]; {
 		case !i.Served && !ours:
 			continue
 		case !i.Served: // its class has changed: what was given is taken back, what others gave is not
-			given[i.Name], want = had, nil
-			if !slices.Equal(i.Addrs, had) {
+			if given[i.Name] = had; !has.equal(had) {
 				continue
 			}
-		case wait > 0:
-			given[i.Name] = i.Addrs
+		case !want.empty():
+			given[i.Name] = want
+		case at[i.OwnAddress].keep:
+			given[i.Name] = has
 			continue
 		default:
-			given[i.Name] = addrs
+			want = at[i.OwnAddress].status
+			given[i.Name] = want
 		}
-		if !slices.Equal(i.Addrs, want) {
-			errs = append(errs, w.writeStatus(ctx, i, ingressStatus{addrs: want}))
+		if !has.equal(want) {
+			errs = append(errs, w.writeStatus(ctx, i, want))
 		}
 	}
 	w.given = given
-	if len(errs) == 0 && wait == 0 {
-		w.written = state
-	}
-	return earlier(wait, w.report(s, nowhere)), errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
 // ensureClass creates the IngressClass, once, where the cluster has none at all: as the default one, so that an
@@ -197,12 +222,13 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 // machine was suspended. A proxy that has only just started keeps the endpoints that it had in the last process.
 // Otherwise, the Service in front would lose all its endpoints at every start, and its address would go from node to
 // node.
-func (w *IngressWriter) listening(s *model.Snapshot) (nodes []proxy) {
-	inFront := frontPortsOf(s.Service(Front))
+func (w *IngressWriter) listening(s *model.Snapshot, front *model.Service,
+	portsOn func(node string) (routes.Ports, bool)) (nodes []proxy) {
+	inFront := frontPortsOf(front)
 	for n := range s.Nodes() {
 		ports, known := routes.Ports{}, false
-		if w.cfg.Listening != nil {
-			ports, known = w.cfg.Listening(n.Name)
+		if portsOn != nil {
+			ports, known = portsOn(n.Name)
 		}
 		if !known {
 			ports = inFront[n.Name]
@@ -228,11 +254,7 @@ func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []net
 		w.wanted = time.Now()
 	}
 	if f := s.Service(Front); f != nil && len(nodes) > 0 {
-		addrs = slices.DeleteFunc(slices.Clone(f.LoadBalancerAddrs), func(a netip.Addr) bool {
-			_, stranded := ipam.Outside(s.LoadBalancing, w.cfg.FormerNetworks, a)
-			return stranded
-		})
-		if len(addrs) > 0 {
+		if addrs = w.withoutStranded(s, f.LoadBalancerAddrs, f); len(addrs) > 0 {
 			return addrs, 0
 		}
 	}
@@ -267,13 +289,13 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 	return nil
 }
 
-// report records an Event for every problem that lasts. common is a problem of all Ingresses that are served, if any.
+// report records an Event for every problem that lasts. at has the problem of all Ingresses at each address, if any.
 // It returns the time until the next problem is due.
-func (w *IngressWriter) report(s *model.Snapshot, common string) (again time.Duration) {
+func (w *IngressWriter) report(s *model.Snapshot, at map[string]location) (again time.Duration) {
 	lasts := map[ingressProblem]bool{}
 	for i := range s.Ingresses() {
 		all := slices.Clone(w.plan.Problems(i.Name))
-		if common != "" && i.Served {
+		if common := at[i.OwnAddress].nowhere; common != "" && i.Served && published(i).empty() {
 			all = append(all, common)
 		}
 		for _, text := range all {

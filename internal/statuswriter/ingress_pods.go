@@ -115,7 +115,7 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 		nowhere = fmt.Sprintf("it has no address, because Service %s has none; see `kubectl -n %s describe service %s`",
 			front, front.Namespace, front.Name)
 	}
-	state := ingressState{w.plan.Version(), fmt.Sprint(want, yield), nowhere}
+	state := ingressState{w.plan.Version(), fmt.Sprint(want, yield, nowhere)}
 	if state == w.written && !due {
 		return 0, nil // only endpoints have changed
 	}
@@ -137,7 +137,11 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 			owned[i.Name] = o
 		default:
 			owned[i.Name] = o
-			pause, err := w.claim(ctx, i, o, want)
+			status := published(i)
+			if status.empty() {
+				status = want
+			}
+			pause, err := w.claim(ctx, i, o, status)
 			again, errs = earlier(again, pause), append(errs, err)
 		}
 	}
@@ -148,7 +152,7 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 	if yield { // the agents report the problems too
 		return again, err
 	}
-	return earlier(again, w.report(s, nowhere)), err
+	return earlier(again, w.report(s, map[string]location{"": {nowhere: nowhere}})), err
 }
 
 // writtenByAgents reports whether agents that serve Ingresses write the status of this one. They serve all of minato's

@@ -123,7 +123,7 @@ func sharesAddress(s *model.Service, i *model.Ingress) bool {
 
 // isFront reports whether the requests that a Service gets are routed by Ingresses.
 func (w *World) isFront(s *model.Service) bool {
-	if s.Name == w.Front {
+	if s.Name == w.Front || w.Snapshot.ClassBehind(s.Name) != "" {
 		return true
 	}
 	for i := range w.Snapshot.Ingresses() {
@@ -189,7 +189,7 @@ func (t *trace) controller(r *table.Rule) bool {
 			front = s
 		}
 	}
-	if front != nil && !t.proxies(front) {
+	if t.doubtAddress(i, front); front != nil && !t.proxies(front) {
 		return false
 	}
 	if t.r.Addr.Port() == 0 {
@@ -253,7 +253,8 @@ func (t *trace) rivals(r *table.Rule) {
 	for i := range t.Snapshot.Ingresses() {
 		for _, rule := range i.Rules {
 			at := slices.IndexFunc(rule.Paths, func(p model.IngressPath) bool { return p.Path == r.Written })
-			if i.Name != r.Source.ObjectName && i.Served && i.Canary == nil && rule.Host == r.Host && at >= 0 {
+			if i.Name != r.Source.ObjectName && i.Served && i.Canary == nil && rule.Host == r.Host && at >= 0 &&
+				i.OwnAddress == t.class() {
 				t.r.notef("Ingress %s has the same host and path, for %s, but %s comes first: delete one of them",
 					i.Name, rule.Paths[at].Backend, r.Source)
 			}

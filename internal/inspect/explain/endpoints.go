@@ -19,7 +19,8 @@ func (w *World) endpointsOf(s *model.Service, r *Result) endpoints {
 		for i := range sl.Backends {
 			all[&sl.Backends[i]] = sl.Name
 		}
-		if why := unmaintained(s, sl); why != "" && s.Name != w.Front && s.GatewayUID == "" { // minato maintains these
+		if why := unmaintained(s, sl); why != "" && s.Name != w.Front && s.GatewayUID == "" &&
+			w.Snapshot.ClassBehind(s.Name) == "" { // minato maintains these
 			r.notef("EndpointSlice %s %s", sl.Name, why)
 		}
 	}

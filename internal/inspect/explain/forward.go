@@ -54,8 +54,10 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	if (approach{t}).throughGateway(s, f) || !t.isFront(s) {
 		return
 	}
+	t.through = s
 	masqueraded := slices.ContainsFunc(t.r.Backends, func(c Choice) bool { return c.SourceWhy != unchanged })
-	if f.Kind == model.LoadBalancer || masqueraded || t.r.Verdict != Delivered || t.from.passesProxyRanges(t.r) {
+	if f.Kind == model.LoadBalancer || masqueraded || t.r.Verdict != Delivered ||
+		t.from.passesProxyRanges(t.r, t.class()) {
 		if !t.followStream(s, f) {
 			t.followRequest()
 		}

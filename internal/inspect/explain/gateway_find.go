@@ -197,7 +197,7 @@ func (a gateways) byHost(to destination, least int) []*model.Gateway {
 
 // hasIngress reports whether an Ingress has rules for the host of a URL.
 func (a gateways) hasIngress(to destination) bool {
-	return to.url != nil && a.routes("").Explain(to.url.Hostname(), "/", to.tls()).Host != ""
+	return len(a.classesWith(to)) > 0
 }
 
 // hostnames returns the hostnames of all routes, with a hint for each one that resembles a host.

@@ -41,13 +41,15 @@ func (t *trace) followRequest() {
 		node = r.Backends[0].Node
 	}
 	host, path := to.url.Hostname(), to.url.EscapedPath()
-	e := w.routes(node).Explain(host, path, to.tls())
+	plan := w.routes(node).At(t.class())
+	e := plan.Explain(host, path, to.tls())
+	t.noteOtherClasses(t.class(), e.Host != "")
 	q := &Request{Host: host, Path: path, Others: e.Others}
 	r.HTTP = q
 	if to.tls() && w.Foreign {
 		r.uncheckedf("the certificate for %s, because explain reads no Secrets", host)
 	} else if to.tls() {
-		q.Certificate = certificate(e, w.Snapshot.DefaultCertificate)
+		q.Certificate = certificate(e, plan.DefaultCertificate(host))
 	}
 	var service *model.Service
 	var endpoints endpoints

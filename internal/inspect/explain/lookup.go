@@ -329,11 +329,13 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 	if l.to.url == nil {
 		return netip.Addr{}
 	}
-	e := l.routes("").Explain(host, l.to.url.EscapedPath(), l.to.tls())
-	if e.Host == "" {
+	to, url := l.to, *l.to.url
+	url.Host, to.url = host, &url
+	classes := l.classesWith(to)
+	if len(classes) == 0 {
 		return netip.Addr{}
 	}
-	a := l.frontAddr()
+	a := l.frontAddr(classes[0])
 	if a.IsValid() {
 		l.r.notef("DNS outside the cluster answers for %s: here it is taken to give %s, where Ingresses are served", host, a)
 	}
@@ -347,7 +349,11 @@ func (l *lookup) noHost() {
 	l.r.end(NoSuchName, "DNS outside the cluster answers for %s, and no Ingress has a rule for it", l.to.name)
 	l.r.Advice = append(l.r.Advice, e.Advice...)
 	var hosts []string
-	for _, h := range plan.Hosts() {
+	all := plan.Hosts()
+	for _, class := range plan.Classes() {
+		all = append(all, plan.At(class).Hosts()...)
+	}
+	for _, h := range all {
 		if dns.Similar(h.Name, l.to.name) {
 			l.r.advise("did you mean %s://%s%s?", l.to.url.Scheme, h.Name, l.to.url.EscapedPath())
 		}
@@ -368,10 +374,17 @@ func (l *lookup) noHost() {
 	}
 }
 
-// frontAddr returns the address at which Ingresses are served, or else that of a node.
-func (l *lookup) frontAddr() netip.Addr {
+// frontAddr returns the address at which the Ingresses of a class are served. For the shared one, that of a node may
+// stand in.
+func (l *lookup) frontAddr(class string) netip.Addr {
+	if s := l.Snapshot.Service(model.ClassService(class)); s != nil && class != "" {
+		if all := slices.Concat(s.LoadBalancerAddrs, s.ClusterIPs); len(all) > 0 {
+			return all[0]
+		}
+	}
 	for i := range l.Snapshot.Ingresses() {
-		if i.Served && len(i.Addrs) > 0 {
+		published := i.Controller != nil && len(i.Controller.Flags.PublishAddresses) > 0 // it may be outside the cluster
+		if i.Served && i.OwnAddress == class && len(i.Addrs) > 0 && !published {
 			return i.Addrs[0]
 		}
 	}

@@ -8,8 +8,8 @@ import (
 
 // passesProxyRanges applies the source ranges of the Service in front to a client whose own address an Ingress proxy
 // sees. It ends the result and returns false if the proxy refuses the client.
-func (c client) passesProxyRanges(r *Result) bool {
-	s := c.world.Snapshot.Service(model.IngressService)
+func (c client) passesProxyRanges(r *Result, class string) bool {
+	s := c.world.Snapshot.Service(model.ClassService(class))
 	if s == nil || len(s.SourceRanges) == 0 {
 		return true
 	}
@@ -18,7 +18,7 @@ func (c client) passesProxyRanges(r *Result) bool {
 		r.notef("spec.loadBalancerSourceRanges of Service %s lets only %s in: --from ADDRESS says whether somebody is",
 			s.Name, join(s.SourceRanges))
 	}
-	if !from.IsValid() || c.world.Snapshot.ProxiesAdmit(from) {
+	if !from.IsValid() || c.world.Snapshot.FrontAdmits(s.Name, from) {
 		return true
 	}
 	r.end(Refused, "the Ingress proxy closes the connection: spec.loadBalancerSourceRanges of Service %s lets only %s "+

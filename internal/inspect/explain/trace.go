@@ -19,7 +19,8 @@ type trace struct {
 	endpoints endpoints // of the current Service
 	// translating is the Service whose targetPort has chosen the port of the backends; nil if the client has.
 	translating *model.Service
-	redirected  bool // fromOutside has chosen the address
+	redirected  bool           // fromOutside has chosen the address
+	through     *model.Service // in front of the Ingress proxy that the connection has reached; may be nil
 	// parts takes the place of translating if the rule of a Gateway has chosen the Services.
 	parts []part
 	// contradiction is a sign that a connection that fails by the calculation works all the same.

@@ -110,12 +110,12 @@ const kubeletPort = 10250
 func (u unserved) onNode(n *model.Node) {
 	a := u.r.Addr
 	u.r.Node = n.Name
-	if u.hostPort(n) {
+	if u.hostPort(n) || model.IsClassTarget(int(a.Port())) && u.classTarget(n) {
 		return
 	}
 	if u.proxied(a.Port()) {
 		u.r.end(Delivered, "the Ingress proxy of %s answers on ports 80 and 443", n.Name)
-		if u.from.passesProxyRanges(u.r) {
+		if u.from.passesProxyRanges(u.r, "") {
 			u.followRequest()
 		}
 		return
@@ -271,7 +271,7 @@ func (u unserved) proxied(port uint16) bool {
 	if u.Front.Name == "" || u.FrontInPods || u.to.protocol != model.TCP || port != 80 && port != 443 {
 		return false
 	}
-	return slices.ContainsFunc(slices.Collect(u.Snapshot.Ingresses()), func(i *model.Ingress) bool { return i.Served })
+	return !u.routes("").Empty()
 }
 
 // podBehindNothing returns the pod with this address although it is not a backend of any Service. If the API cannot be

@@ -91,11 +91,14 @@ type Routes struct {
 	Hosts    []Host    `json:"hosts"`
 	Gateways []Gateway `json:"gateways,omitempty"`
 	Backends []Pool    `json:"backends"`
+	// ClassProblems has the settings of classes that were taken over which do not work as they are written.
+	ClassProblems []string `json:"classProblems,omitempty"`
 }
 
 // Host holds the routes of one host name; an empty Host matches every name.
 type Host struct {
 	Host   string  `json:"host"`
+	Class  string  `json:"class,omitempty"` // if that has an address of its own
 	Secret string  `json:"secret,omitempty"`
 	Routes []Route `json:"routes"`
 }
@@ -209,8 +212,29 @@ func announcements(list []*announce.Announcement) []Announcement {
 func routes(p *route.Plan, only model.ServiceName) Routes {
 	out := Routes{Hosts: []Host{}, Gateways: gateways(p, only), Backends: []Pool{}}
 	wanted := func(n table.PoolName) bool { return only == model.ServiceName{} || n.Service == only }
+	for _, class := range append([]string{""}, p.Classes()...) {
+		out.Hosts = append(out.Hosts, hosts(p.At(class), class, wanted)...)
+	}
+	if wanted(table.PoolName{}) {
+		out.ClassProblems = p.AllClassProblems()
+	}
+	for _, pool := range p.Pools() {
+		if !wanted(pool.Name) {
+			continue
+		}
+		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), pool.Problem, []netip.AddrPort{}}
+		for _, b := range pool.Backends {
+			row.Backends = append(row.Backends, b.Addr)
+		}
+		out.Backends = append(out.Backends, row)
+	}
+	return out
+}
+
+// hosts returns the hosts at one address, with the routes that use a wanted pool.
+func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all []Host) {
 	for _, h := range p.Hosts() {
-		host := Host{Host: h.Name, Routes: []Route{}}
+		host := Host{Host: h.Name, Class: class, Routes: []Route{}}
 		if h.TLS != nil && h.Passthrough == nil {
 			host.Secret = h.TLS.Secret
 		}
@@ -240,18 +264,8 @@ func routes(p *route.Plan, only model.ServiceName) Routes {
 			host.Routes = append(host.Routes, row)
 		}
 		if len(host.Routes) > 0 || wanted(table.PoolName{}) {
-			out.Hosts = append(out.Hosts, host)
+			all = append(all, host)
 		}
 	}
-	for _, pool := range p.Pools() {
-		if !wanted(pool.Name) {
-			continue
-		}
-		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), pool.Problem, []netip.AddrPort{}}
-		for _, b := range pool.Backends {
-			row.Backends = append(row.Backends, b.Addr)
-		}
-		out.Backends = append(out.Backends, row)
-	}
-	return out
+	return all
 }

@@ -166,6 +166,9 @@ func writeRoutes(r Routes, w io.Writer) error {
 			if host == "" {
 				host = "(any)"
 			}
+			if h.Class != "" {
+				host += " (class " + h.Class + ")"
+			}
 			fmt.Fprintf(t, "%s\t%s\t%s\t%s:%s\t%s\n", host, p.Path, p.Type, p.Service, p.Port, p.Ingress)
 		}
 	}

@@ -26,6 +26,7 @@
 package ingress
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -78,6 +79,7 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 		if all := n.naming(key); len(all) > 0 {
 			h := compileHost(key, all, n.naming)
 			change.New = h.finish()
+			change.New.DefaultCertificate = classCertificate(key, all)
 			n.hosts, n.reports = n.hosts.With(pattern, change.New), n.reports.Set(key, h.report)
 		} else {
 			n.hosts, n.reports = n.hosts.Without(pattern), n.reports.Delete(key)
@@ -164,6 +166,9 @@ func (c *Compiled) Hosts() table.Hosts[*table.Host] { return c.hosts }
 // AddPorts returns t with the two ports of the Ingresses. Both have one listener for every name, because only the Host
 // header decides about the route. The default certificate and the class of the ports may be nil.
 func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate, class *model.Controller) table.Table {
+	if class != nil {
+		defaultCertificate = cmp.Or(class.DefaultCertificate, defaultCertificate)
+	}
 	var listeners table.Hosts[*table.Listener]
 	listeners = listeners.With(table.Pattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
 	fallback := classFallback(class)

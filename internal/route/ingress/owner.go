@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"slices"
 
 	"minato/internal/model"
@@ -54,4 +55,12 @@ func (r *report) refuse(other *model.Ingress) {
 	r.problem(i, "this Ingress gets no requests for %s, which belongs to namespace %s: Ingress %s is the oldest one with "+
 		"rules for it; choose another host, or let namespaces share hosts with --share-hosts", r.title(),
 		r.owner.Namespace, r.owner)
+}
+
+// classCertificate returns the default certificate of the class whose Ingress owns a host; nil if there is none.
+func classCertificate(key string, all []*model.Ingress) *model.Certificate {
+	if c := cmp.Or(ownerOf(key, all), all[0]).Controller; c != nil {
+		return c.DefaultCertificate
+	}
+	return nil
 }
