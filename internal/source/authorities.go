@@ -82,7 +82,8 @@ func (w *world) joinTLS(i *model.Ingress) {
 
 // authoritiesFor looks up a Secret that an annotation names. Both results are nil without an error if no Secrets are
 // read, as in `migrate ingress`.
-func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.Authorities, *model.Certificate, error) {
+func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.Authorities, *model.Certificate,
+	error) {
 	switch foreign := name.Namespace != i.Name.Namespace; {
 	case foreign && i.Controller == nil:
 		return nil, nil, errors.New("it is in another namespace")
