@@ -2,17 +2,21 @@ package proxy
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/sys/handover"
 )
 
 // streamWorld is an Ingress pod whose class has one port of tcp-services, and no Ingress.
@@ -23,8 +27,14 @@ type streamWorld struct {
 }
 
 func startStream(t *testing.T, change func(*model.Controller), backends ...string) *streamWorld {
+	return startStreamWith(t, nil, change, backends...)
+}
+
+func startStreamWith(t *testing.T, sockets *handover.Set, change func(*model.Controller),
+	backends ...string) *streamWorld {
 	w := &streamWorld{world: start(t, func(c *Config) {
 		c.Pod, c.Front, c.Grace = &Pod{RangesOf: model.IngressService}, c.Ports, time.Millisecond
+		c.Sockets = sockets
 	})}
 	w.edit(func(*model.Edit) {})
 	eventually(t, "listening", w.Listening)
@@ -187,6 +197,35 @@ func TestAStreamWaitsForItsPort(t *testing.T) {
 	if got := w.finish(w.dial("127.0.0.1"), ""); got != "a\n" {
 		t.Errorf("got %q", got)
 	}
+}
+
+func TestASuccessorTakesOverTheSocketsOfStreams(t *testing.T) {
+	udp, path, sockets := nobody(t), filepath.Join(t.TempDir(), "handover"), handover.New()
+	w := startStreamWith(t, sockets, func(c *model.Controller) {
+		c.Streams = append(c.Streams, model.Stream{Protocol: model.UDP, Port: netip.MustParseAddrPort(udp).Port()})
+	}, greeting(t, "old"))
+	ctx, cancel := context.WithCancel(t.Context())
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer cancel()
+	serving.Go(func() { sockets.Serve(ctx, path, func() {}, func() {}) })
+	eventually(t, "the socket for a successor", func() bool { _, err := os.Stat(path); return err == nil })
+	inherited, err := handover.Take(t.Context(), path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer inherited.Close()
+	cfg := w.cfg
+	cfg.Sockets = inherited
+	next, err := New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := next.Publish(ctx, w.snapshot, nil); err != nil || next.Problem() != "" {
+		t.Errorf("the successor does not get the ports, which are in use: %v %s", err, next.Problem())
+	}
+	cancel()
+	next.Run(ctx)
 }
 
 func TestStreamsOfANodeAreOnlyForItsService(t *testing.T) {

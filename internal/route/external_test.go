@@ -40,9 +40,30 @@ func TestPoolsOfExternalNames(t *testing.T) {
 	}
 }
 
+func TestServiceUpstreamUsesTheClusterIP(t *testing.T) {
+	clusterIP := []netip.Addr{netip.MustParseAddr("10.96.0.9")}
+	pods := []*model.BackendSlice{{Backends: []model.Backend{
+		{Addr: netip.MustParseAddrPort("10.244.0.1:9000"), Protocol: model.TCP, Ready: true, Serving: true}}}}
+	for want, svc := range map[string]model.Service{
+		"10.96.0.9:80":    {ClusterIPs: clusterIP, Slices: pods},
+		"10.244.0.1:9000": {Headless: true, Slices: pods},
+		"":                {ClusterIPs: clusterIP},
+	} {
+		svc.Name, svc.Ports = model.ServiceName{Namespace: "apps", Name: "web"}, []model.Port{{Protocol: model.TCP, Port: 80}}
+		got, name := "", table.PoolName{Service: svc.Name, Upstream: model.Upstream{ClusterIP: true}}
+		for _, b := range planPool(name, model.Empty().With(func(e *model.Edit) { e.SetService(&svc) })).Backends {
+			got += b.Addr.String()
+		}
+		if got != want {
+			t.Errorf("the backends are %q, want %q", got, want)
+		}
+	}
+}
+
 func TestLocateAnswersLikeTheDNSOfTheCluster(t *testing.T) {
 	pods := []*model.BackendSlice{{Backends: []model.Backend{
-		{Addr: netip.MustParseAddrPort("10.244.0.1:9000"), Protocol: model.TCP, Hostname: "sso-0", Ready: true, Serving: true},
+		{Addr: netip.MustParseAddrPort("10.244.0.1:9000"), Protocol: model.TCP, Hostname: "sso-0", Ready: true,
+			Serving: true},
 		{Addr: netip.MustParseAddrPort("10.244.0.2:9000"), Protocol: model.TCP, Ready: true, Serving: true},
 		{Addr: netip.MustParseAddrPort("10.244.0.3:9000"), Protocol: model.TCP, Hostname: "sso-2"}}}}
 	ports := []model.Port{{Protocol: model.TCP, Port: 80}}

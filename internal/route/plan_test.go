@@ -99,7 +99,8 @@ func TestBackendsThatCannotBeAreProblemsOfTheirIngress(t *testing.T) {
 		{model.IngressBackend{Service: "gone", Port: 80},
 			"there is no Service default/gone, so requests for it get error 503; create it, or name another one"},
 		{model.IngressBackend{Service: "alias", Port: 80},
-			`Service default/alias is a name for "localhost", which only the node itself may reach; give it another externalName`},
+			`Service default/alias is a name for "localhost", which only the node itself may reach; ` +
+				"give it another externalName"},
 		{model.IngressBackend{}, "requests get error 503, because only a Service can be a backend; name one"},
 	} {
 		bad, good := newIngress(t, "a", "bad.example.com Prefix / x"), newIngress(t, "b", "good.example.com Prefix / web")

@@ -61,6 +61,9 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		sel := model.Select(svc, f, s.Node, model.Inside)
 		if len(p.Backends) == 0 {
 			p.Backends, p.LeftOut, p.Verdict = sel.Backends, sel.LeftOut, sel.Verdict
+			if n.Upstream.ClusterIP && len(svc.ClusterIPs) > 0 && len(p.Backends) > 0 {
+				p.Backends = []*model.Backend{{Addr: f.Addr, Protocol: protocol, PortName: port.Name, Ready: true, Serving: true}}
+			}
 		}
 	}
 	return p

@@ -43,8 +43,8 @@ func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 	return all
 }
 
-// Believes reports whether a peer's header of the PROXY protocol says who the client is. As in ingress-nginx, that needs
-// the key enable-real-ip. Otherwise the header is dropped, and the peer counts as the client.
+// Believes reports whether a peer's header of the PROXY protocol says who the client is. As in ingress-nginx, that
+// needs the key enable-real-ip. Otherwise the header is dropped, and the peer counts as the client.
 func (s *Stream) Believes(peer netip.Addr) bool {
 	return slices.Contains(s.Class.Forwarding, "enable-real-ip") && model.Within(s.Class.Edge.Trusted, peer)
 }

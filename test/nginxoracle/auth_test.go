@@ -175,7 +175,8 @@ func TestNextUpstream(t *testing.T) {
 	}
 	for conditions, requests := range map[string][]request{
 		"error timeout http_503": {send("PUT", flaky, "200", "web#2"), send("POST", flaky, "503", "web"),
-			send("PUT", answers{"web": {status: 503}}, "503", "web#3"), send("PUT", answers{"web": {status: 500}}, "500", "web")},
+			send("PUT", answers{"web": {status: 503}}, "503", "web#3"),
+			send("PUT", answers{"web": {status: 500}}, "500", "web")},
 		"error http_503 non_idempotent": {send("POST", flaky, "200", "web#2")},
 	} {
 		t.Run(conditions, func(t *testing.T) {

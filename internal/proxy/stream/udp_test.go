@@ -76,7 +76,8 @@ func (w *udpWorld) serve(name string, answers int) {
 
 func (w *udpWorld) dial(from string, port int) (c net.Conn) {
 	err := w.ns.Do(func() (err error) {
-		c, err = net.DialUDP("udp", &net.UDPAddr{IP: net.ParseIP(from)}, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+		to := &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}
+		c, err = net.DialUDP("udp", &net.UDPAddr{IP: net.ParseIP(from)}, to)
 		return err
 	})
 	if err != nil {

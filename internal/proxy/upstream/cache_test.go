@@ -53,7 +53,8 @@ func TestAnAnswerIsOnlyForItsVariant(t *testing.T) {
 	var cache answerCache
 	key := CacheKey{Settings: fiveMinutes}
 	cache.put(key, fields("Cookie: ann"), 200, fields("Vary: Origin, cookie"), noon)
-	if cache.get(key, fields("Cookie: ann", "Other: 1"), noon) == nil || cache.get(key, fields("Cookie: bob"), noon) != nil {
+	if cache.get(key, fields("Cookie: ann", "Other: 1"), noon) == nil ||
+		cache.get(key, fields("Cookie: bob"), noon) != nil {
 		t.Error("Vary does not decide")
 	}
 }

@@ -71,7 +71,8 @@ func (o *outside) get(t *testing.T) (at string, err error) {
 	var call Call
 	defer call.End()
 	var res message.Response
-	if err := call.RoundTrip(t.Context(), o.pool, &message.Request{Method: "GET", Host: "a", Path: "/"}, &res); err != nil {
+	req := &message.Request{Method: "GET", Host: "a", Path: "/"}
+	if err := call.RoundTrip(t.Context(), o.pool, req, &res); err != nil {
 		return "", err
 	}
 	defer res.Body.Close()

@@ -40,7 +40,7 @@ type Asker struct {
 // NewAsker returns an Asker. With verify, servers outside of the cluster need a valid certificate. Those inside rarely
 // have one that anybody else trusts.
 func (n *Names) NewAsker(verify bool) *Asker {
-	return &Asker{names: n, client: nethttp.NewNamedClient(func(ctx context.Context, addr string, secure bool) (net.Conn, error) {
+	dial := func(ctx context.Context, addr string, secure bool) (net.Conn, error) {
 		host, found, inside, err := n.resolve(ctx, addr)
 		var config *tls.Config
 		if secure {
@@ -53,7 +53,8 @@ func (n *Names) NewAsker(verify bool) *Asker {
 			}
 		}
 		return nil, err
-	}, maxIdleTime)}
+	}
+	return &Asker{names: n, client: nethttp.NewNamedClient(dial, maxIdleTime)}
 }
 
 // maxDropped is how much of a body is read, so that its connection can be kept.
