@@ -166,6 +166,7 @@ type Upstream struct {
 	ServerName string        // for TLS; empty: none is sent
 	Connect    time.Duration // zero, as the following ones: the proxy's default
 	Read, Send time.Duration // how long a backend may send or take nothing
+	ClusterIP  bool          // it connects to the address of the Service, and not to its endpoints
 
 	Trust  *BackendTrust // only with TLS; nil: certificates of backends are not verified
 	Client *Certificate  // only with TLS: the proxy shows it to backends; nil: none

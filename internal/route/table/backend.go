@@ -157,7 +157,7 @@ func (n PoolName) Compare(o PoolName) int {
 	a, b := n.Upstream, o.Upstream
 	return cmp.Or(cmp.Compare(n.Port, o.Port), cmp.Compare(n.PortName, o.PortName), cmp.Compare(a.Protocol, b.Protocol),
 		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.Connect, b.Connect), cmp.Compare(a.Read, b.Read),
-		model.CompareBool(n.NoExternalNames, o.NoExternalNames),
+		model.CompareBool(n.NoExternalNames, o.NoExternalNames), model.CompareBool(a.ClusterIP, b.ClusterIP),
 		cmp.Compare(a.Send, b.Send), comparePointers(a.Trust, b.Trust), comparePointers(a.Client, b.Client),
 		a.TLS.Compare(b.TLS))
 }

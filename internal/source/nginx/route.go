@@ -144,7 +144,7 @@ func (r *reader) backends() {
 	}
 	r.satisfied("upstream-hash-by-subset-size")
 	r.option("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
-	r.satisfied("service-upstream")                 // the backends of a Service are those behind its ClusterIP
+	u.ClusterIP = r.flag("service-upstream") && r.class != nil
 }
 
 // nginxVariable matches the names that the modules of ingress-nginx may define.
