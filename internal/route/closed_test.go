@@ -98,8 +98,8 @@ func TestProtectionCoversWhatOtherControllersMatch(t *testing.T) {
 			"/admin/x.php": "503", "/SECRET/y.PHP": "503", "/admin/x.html": "web", "/": "web"}},
 		"another Ingress with regular expressions": {[]*model.Ingress{byOther, rest, rewriting}, map[string]string{
 			"/ADMIN": "503", "/admins": "503", "/admin/x": "503", "/": "web"}},
-		"an expression that only nginx knows": {[]*model.Ingress{perl, rest}, map[string]string{
-			"/x": "503", "/public": "503", "/public/and/longer/than/it": "longer"}},
+		"an expression with a look-ahead": {[]*model.Ingress{perl, rest}, map[string]string{
+			"/x": "503", "/public": "web", "/public/and/longer/than/it": "longer"}},
 	} {
 		p := New(snapshot(c.all...))
 		for path, want := range c.want {

@@ -39,12 +39,12 @@ func TestAnAnswerProtectsEveryReadingOfItsPath(t *testing.T) {
 	}
 }
 
-func TestAnAnswerWithALookAheadClosesWhatItMayMatch(t *testing.T) {
+func TestAnAnswerWithAnUnknownExpressionClosesWhatItMayMatch(t *testing.T) {
 	for written, want := range map[string]string{ // for /admin/x, /admi and /other
 		"/admin(?!/public)": "503 web web", "/(?!public)": "503 503 503", "/admin?(?=/)": "503 503 503",
 		"/admin(?!/a|/b)": "503 web web", "/a(?!b)|/other": "503 503 503", `/admin\((?!x)|/other`: "503 503 503",
 	} {
-		refusing := answering(newIngress(t, "b", "x Prefix "+written+" web"), 403)
+		refusing := answering(newIngress(t, "b", "x Prefix "+written+"(?R) web"), 403) // only PCRE has recursion
 		refusing.Regex = true
 		p := New(snapshot(newIngress(t, "a", "x Prefix / web"), refusing))
 		got := answer(t, p, "x/admin/x") + " " + answer(t, p, "x/admi") + " " + answer(t, p, "x/other")

@@ -164,13 +164,13 @@ func TestRewrite(t *testing.T) {
 }
 
 func TestAnExpressionThatIsNotSupportedMatchesNothing(t *testing.T) {
-	i := newIngress(t, "a", "x Prefix /(?!public).* web", "x Prefix /public other")
+	i := newIngress(t, "a", `x Prefix /secret\K.* web`, "x Prefix /public other")
 	i.Regex = true
 	p := New(snapshot(i))
 	if got := service(p, "x", "/secret") + service(p, "x", "/public"); got != "404other" {
 		t.Errorf("requests go to %s", got)
 	}
-	if got := problems(p, "a"); !strings.Contains(got, "without look-ahead") {
+	if got := problems(p, "a"); !strings.Contains(got, "not a regular expression that minato supports") {
 		t.Errorf("its owner is told %q", got)
 	}
 }

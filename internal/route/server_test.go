@@ -119,7 +119,8 @@ func TestSettingsOfAHostReachItsOtherIngresses(t *testing.T) {
 		}
 	}
 	framed := newIngress(t, "c", "x Prefix /c c")
-	framed.Server.Headers = []model.Header{{Name: "X-Frame-Options", Value: model.Text{{Literal: "DENY"}}}}
+	framed.Server.Snippet = &model.Snippet{}
+	framed.Server.Snippet.Headers = []model.Header{{Name: "X-Frame-Options", Value: model.Text{{Literal: "DENY"}}}}
 	if r := routeOf(t, New(snapshot(web, framed)), "x/"); len(r.Policy.ResponseHeaders) != 1 {
 		t.Errorf("the headers of a server-snippet are missing: %v", r.Policy.ResponseHeaders)
 	}

@@ -117,7 +117,7 @@ func TestServerSnippetsMayKeepRequestsOut(t *testing.T) {
 		"location / { proxy_set_header X-User admin; }":                                 false,
 		"location /x { expires 1y; } deny all;":                                         false, "location /x { if ($a) { return 403; } }": false,
 	} {
-		for _, key := range []string{nginx + "server-snippet", "nginx.org/server-snippets"} {
+		for _, key := range []string{"custom.example.com/server-snippet", "nginx.org/server-snippets"} {
 			if p := annotated(key, snippet).Protection; p.Wanted() == harmless || p.Hosts == harmless {
 				t.Errorf("%s %q: %+v", key, snippet, p)
 			}

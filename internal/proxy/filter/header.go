@@ -3,6 +3,16 @@ package filter
 // setHeaders changes the headers of a response as the rule's policy wants it.
 func setHeaders(x *exchange) {
 	h, status, policy := &x.response.Header, x.response.Status, x.policy
+	var values []string // they may read headers of the backend that are then removed
+	if len(policy.ResponseHeaders) > 0 && x.gateway == nil {
+		values = make([]string, 0, 16)
+		for _, header := range policy.ResponseHeaders {
+			values = append(values, header.Value.Expand(x.variable))
+		}
+	}
+	if policy.Snippet != nil {
+		x.prepareResponse(policy.Snippet)
+	}
 	if _, named := h.Lookup("Server"); !named {
 		h.Add("Server", "minato") // the conformance tests of the Ingress API want one
 	}
@@ -25,13 +35,8 @@ func setHeaders(x *exchange) {
 		}
 		return
 	}
-	for _, header := range policy.ResponseHeaders {
-		if !header.Add {
-			h.Del(header.Name)
-		}
-		if value := header.Value.Expand(x.variable); value != "" && (!header.Add || header.Always || successful(status)) {
-			h.Add(header.Name, value)
-		}
+	if len(values) > 0 || policy.Snippet != nil {
+		x.changeResponse(values)
 	}
 }
 

@@ -9,6 +9,9 @@ func rewriteTarget(x *exchange) bool {
 		return x.refuse(http.StatusBadRequest, "The path is ambiguous.")
 	}
 	x.out.Method, x.out.Path, x.out.Query = x.in.Method, path.Escaped, x.in.Query
+	if run := x.rule.Run; run != nil && run.NewQuery {
+		x.out.Query = run.Query
+	}
 	if change := x.policy.NewPath; change != nil {
 		x.out.Path = x.rule.ChangePath(x.path, change)
 	}

@@ -1,21 +1,25 @@
 package filter
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"minato/internal/model"
 	"minato/internal/route/table"
 )
 
-// ruleVariables have no value for a request without a rule.
-var ruleVariables = []string{"namespace", "ingress_name", "location_path", "service_name", "service_port"}
-
 // value returns the value of a variable for the request, as nginx defines it.
 func (x *exchange) value(name string) string {
-	r, args := x.in, strings.TrimPrefix(x.in.Query, "?")
+	if x.rule != nil {
+		if value, ok := x.rule.Run.Value(name); ok {
+			return value
+		}
+	}
+	r := x.in
 	switch name {
 	case "scheme", "pass_access_scheme":
 		return x.scheme
@@ -29,25 +33,15 @@ func (x *exchange) value(name string) string {
 		return x.uri()
 	case "escaped_request_uri":
 		return url.QueryEscape(x.uri())
-	case "uri":
+	case table.RawTarget:
+		return r.Path + r.Query
+	case "uri", "document_uri":
 		return x.path.Match
-	case "args", "query_string":
-		return args
-	case "is_args":
-		if args != "" {
-			return "?"
-		}
-		return ""
-	case "and_args": // none of nginx's: the query for an address that has one
-		if args != "" {
-			return "&" + args
-		}
-		return ""
 	case "remote_addr", "binary_remote_addr":
 		return x.client
 	case "request_method":
 		return r.Method
-	case "server_port", "pass_server_port":
+	case "server_port", "pass_server_port", "pass_port":
 		return x.port
 	case "proxy_add_x_forwarded_for":
 		return strings.Join(append(slices.Collect(r.Header.Values("X-Forwarded-For")), x.client), ", ")
@@ -57,20 +51,13 @@ func (x *exchange) value(name string) string {
 		user, _, _ := r.Header.BasicAuth()
 		return user
 	}
-	if x.rule == nil && (len(name) == 1 || slices.Contains(ruleVariables, name)) {
-		return ""
+	if value, ok := x.rule.Value(name); ok {
+		return value
 	}
-	switch name {
-	case "namespace":
-		return x.rule.Source.Namespace
-	case "ingress_name":
-		return x.rule.Source.Name
-	case "location_path":
-		return x.rule.Written
-	case "service_name":
-		return x.rule.Pool().Service.Name
-	case "service_port":
-		return x.rule.Pool().ServicePort()
+	if x.gateway == nil {
+		if value, ok := table.QueryValue(r.Query, name); ok {
+			return value
+		}
 	}
 	kind, rest, _ := strings.Cut(name, "_")
 	switch kind {
@@ -79,20 +66,80 @@ func (x *exchange) value(name string) string {
 			return x.field(rest)
 		}
 		return r.Header.Get(strings.ReplaceAll(rest, "_", "-"))
-	case "upstream": // the server of auth-url: upstream_http_NAME
-		return x.authHeader.Get(strings.ReplaceAll(strings.TrimPrefix(rest, "http_"), "_", "-"))
 	case "arg":
-		if x.gateway != nil {
-			return argument(args, rest)
-		}
-		return rawArgument(args, rest)
+		return argument(strings.TrimPrefix(r.Query, "?"), rest)
 	case "ssl":
 		return x.tlsValue(rest)
 	case "cookie":
 		return r.Header.Cookie(rest)
 	}
-	if groups := x.rule.Groups(x.path); len(name) == 1 && int(name[0]-'0') < len(groups) {
+	if len(name) > 1 || x.rule == nil {
+		return x.rareValue(name)
+	}
+	if groups := x.rule.Groups(x.path); int(name[0]-'0') < len(groups) {
 		return groups[name[0]-'0']
+	}
+	return ""
+}
+
+// rareValue has the variables that mostly snippets use. Other parts of the proxy add a case for a prefix of their own,
+// and an entry to knownVariables in package source/nginx.
+func (x *exchange) rareValue(name string) string {
+	r := x.in
+	switch name {
+	case "https":
+		if r.Conn.TLS {
+			return "on"
+		}
+	case "server_name":
+		if x.rule != nil {
+			return cmp.Or(x.rule.Host, "_")
+		}
+		return table.Hostname(r.Host)
+	case "server_protocol":
+		return r.Protocol
+	case "request":
+		return r.Method + " " + x.uri() + " " + r.Protocol
+	case "realip_remote_addr":
+		return r.Conn.PeerText
+	case "content_type", "content_length":
+		return r.Header.Get(dashes.Replace(name))
+	case "connection_upgrade":
+		if r.Upgrade != "" {
+			return "upgrade"
+		}
+	case "msec":
+		return fmt.Sprintf("%.3f", float64(time.Now().UnixMilli())/1000)
+	case "time_iso8601":
+		return time.Now().Format("2006-01-02T15:04:05-07:00")
+	case "status":
+		return fmt.Sprintf("%03d", x.response.Status)
+	case "literal_dollar":
+		return "$"
+	}
+	var rest string
+	begins := func(prefix string) (ok bool) {
+		rest, ok = strings.CutPrefix(name, prefix)
+		return ok
+	}
+	switch {
+	case name == table.AllFields+"http_cookie":
+		return r.Header.JoinBy("Cookie", "; ")
+	case begins(table.AllFields + "http_"):
+		return r.Header.Join(dashes.Replace(rest))
+	case begins("sent_http_"):
+		return x.response.Header.Join(dashes.Replace(rest))
+	case begins("upstream_http_"): // of the server of auth-url
+		return x.authHeader.Get(dashes.Replace(rest))
+	case begins("upstream_cookie_"):
+		for line := range x.authHeader.Values("Set-Cookie") {
+			if value, ok := strings.CutPrefix(line, rest+"="); ok {
+				value, _, _ = strings.Cut(value, ";")
+				return value
+			}
+		}
+	case begins(model.MapVariable) && x.class != nil:
+		return x.class.Snippets.Maps[name].Value(x.variable)
 	}
 	return ""
 }
@@ -105,32 +152,11 @@ func (x *exchange) escaped(name string) string {
 	return x.value(name)
 }
 
-// escapeArgument escapes some characters of a part of a path that goes into a query, besides spaces, control characters
-// and those outside of ASCII.
-func escapeArgument(text, special string) string {
-	var b strings.Builder
-	for _, c := range []byte(text) {
-		if c <= ' ' || c >= 0x7f || strings.IndexByte(special, c) >= 0 {
-			fmt.Fprintf(&b, "%%%02X", c)
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return b.String()
-}
-
 // escapedQuery returns the value of a variable for the query of an address.
 func (x *exchange) escapedQuery(name string) string {
 	value := x.value(name)
 	if name == "uri" || len(name) == 1 { // a part of the path
-		if plain, err := url.PathUnescape(value); err == nil {
-			value = plain
-		}
-		// nginx escapes only if the path has an escape or a plus, so "/a&b" gives two arguments and "/a%26b" gives one.
-		if !strings.ContainsAny(x.in.Path, "%+") {
-			return escapeArgument(value, "#")
-		}
-		return escapeArgument(value, "\"#%&+;<>?\\^`{|}")
+		return table.PathAsArgument(value, x.in.Path)
 	}
 	return strings.ReplaceAll(value, " ", "%20") // a space would end the address
 }
@@ -149,16 +175,6 @@ func (x *exchange) address(t model.Text) string {
 // them, but a server for authentication that is asked for "/public/../admin" must not answer for another path than
 // "/admin".
 func (x *exchange) uri() string { return x.path.Escaped + x.in.Query }
-
-// rawArgument returns an argument of a query as it is written there.
-func rawArgument(query, name string) string {
-	for part := range strings.SplitSeq(query, "&") {
-		if key, value, _ := strings.Cut(part, "="); strings.EqualFold(key, name) {
-			return value
-		}
-	}
-	return ""
-}
 
 // field returns a header of the request as routes match it.
 func (x *exchange) field(name string) string {

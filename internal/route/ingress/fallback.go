@@ -25,7 +25,7 @@ func classFallback(c *model.Controller) *table.Rule {
 	if c == nil || c.Flags.DefaultBackend.Name == "" {
 		return nil
 	}
-	return &table.Rule{Default: true, Controller: c, Blocks: c.Blocks, HSTS: c.Headers.HSTS,
+	return withClassSnippets(table.Rule{Default: true, Controller: c, Blocks: c.Blocks, HSTS: c.Headers.HSTS,
 		Policy:   &model.RoutePolicy{HTTPS: model.RedirectNever},
-		Backends: []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}}}
+		Backends: []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}}})
 }

@@ -6,6 +6,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route/table"
+	"minato/internal/text/pcre"
 )
 
 // host is a host of the table while it is compiled.
@@ -15,6 +16,8 @@ type host struct {
 	ruled bool // some rule is for it; otherwise it has only a certificate
 	tls   *table.TLS
 	ruleSet
+
+	backtracking int // number of paths that RE2 lacks
 }
 
 func newHost(key string) *host { return &host{key: key, report: &report{name: patternOf(key).Name}} }
@@ -48,7 +51,8 @@ func compileHost(key string, all []*model.Ingress, named func(key string) []*mod
 // finish returns the host for the table, and completes its report.
 func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
-	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled}
+	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
+		Server: h.server}
 	var ordered []*table.Rule
 	for _, r := range h.all() {
 		compiled := r.finish(h.name)
@@ -84,7 +88,7 @@ func (h *host) addRules(claims []*model.Ingress) {
 	if !regex {
 		h.addSlashes(rules)
 	}
-	h.addServerHeaders(rules)
+	h.addSnippets(rules)
 }
 
 // claimedRule is a rule for a host, with the Ingress that has it.
@@ -132,7 +136,12 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 	}
 	for _, p := range claimed.Paths {
 		r := newRule(i, p.Backend, h.name)
-		if problem := r.setPath(p, regex); problem != "" {
+		problem := r.setPath(p, regex)
+		if regex && r.Regexp == nil {
+			h.backtracking++
+			problem = r.setBacktracking(h.backtracking <= pcre.MaxBacktracking)
+		}
+		if problem != "" {
 			h.problem(i.Name, "path %q of %s matches no request: %s", p.Path, h.title(), problem)
 			continue
 		}
@@ -174,10 +183,17 @@ func (h *host) addDefault(i *model.Ingress) {
 // addRoot gives paths without a rule the answer of the host's oldest Ingress, as ingress-nginx does. Ingresses rely on
 // it that have no path at all and only redirect.
 func (h *host) addRoot(rules []claimedRule) {
-	if len(rules) == 0 || h.name == "" || h.byDefault != nil || rules[0].ingress.Policy.Answer == nil {
+	if len(rules) == 0 || h.name == "" || h.byDefault != nil {
 		return
 	}
 	r := newRule(rules[0].ingress, model.IngressBackend{}, h.name)
+	if r.Policy.Answer == nil {
+		if !r.Policy.Snippet.Refuses() {
+			return
+		}
+		r.Backends, r.ErrorPool = nil, table.PoolName{}
+		r.changePolicy(func(p *model.RoutePolicy) { p.Answer, p.Access = &model.Answer{Status: 404}, nil })
+	}
 	r.Written = "/"
 	h.add(r)
 }

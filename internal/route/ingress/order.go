@@ -13,7 +13,8 @@ import (
 type ruleSet struct {
 	passthrough *rule
 	paths       []*rule
-	byDefault   *rule // for the requests that match none of paths
+	byDefault   *rule       // for the requests that match none of paths
+	server      *table.Rule // see table.Host.Server
 	security    *model.HostTLS
 
 	byMatch map[matchKey]*rule // paths
@@ -66,10 +67,11 @@ func (s *ruleSet) all() []*rule {
 	return slices.DeleteFunc(all, func(r *rule) bool { return r == nil })
 }
 
-// find returns the rule that a plain request for a path gets; nil if there is none.
+// find returns the rule that a plain request for a path gets; nil if there is none. It skips the expressions
+// that backtrack, because a plan must not take their time.
 func (s *ruleSet) find(path string) *rule {
 	for _, r := range s.sortedPaths() {
-		if r.Matches(path, table.PlainRequest) {
+		if r.Backtracking == nil && r.Matches(path, table.PlainRequest) {
 			return r
 		}
 	}

@@ -75,7 +75,7 @@ func (h *host) warnOfHidden() {
 	}
 	paths := h.sortedPaths()
 	for n, r := range paths {
-		if !r.Restricts() {
+		if !r.Restricts() || r.Backtracking != nil {
 			continue
 		}
 		weaker := func(o *rule) bool { return !o.Covers(&r.Rule) }
@@ -84,7 +84,7 @@ func (h *host) warnOfHidden() {
 		}
 		start := shortestMatch(r.Regexp)
 		for _, path := range []string{start, strings.TrimSuffix(start, "/") + "/~"} {
-			if o := h.find(path); r.Regexp.MatchString(path) && weaker(o) {
+			if o := h.find(path); o != nil && r.Regexp.MatchString(path) && weaker(o) {
 				text := fmt.Sprintf("path %q of %s hides the protected path %q of %s on %s, so requests "+
 					"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
 					"first; make the protected path the longer one", o.Written, o.Source, r.Written, r.Source,

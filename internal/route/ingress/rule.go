@@ -7,6 +7,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route/table"
+	"minato/internal/text/pcre"
 )
 
 // rule is a rule of the table while it is compiled.
@@ -59,7 +60,8 @@ func poolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.
 func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 	r.Written, r.Type = p.Path, p.Type
 	if regex {
-		return r.setExpression()
+		r.setExpression()
+		return ""
 	}
 	path, err := table.RulePath(r.Written, r.Type != model.PathPrefix)
 	if err != nil {
@@ -72,21 +74,29 @@ func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 }
 
 // setExpression reads the path as ingress-nginx does where regular expressions are used: without regard to case, and
-// matching the beginning of a request's path.
-func (r *rule) setExpression() (problem string) {
-	var err error
+// matching the beginning of a request's path. Regexp is nil if RE2 lacks the expression.
+func (r *rule) setExpression() {
 	r.Type, r.Path = model.PathRegex, r.Written
-	switch r.Regexp, err = regexp.Compile("(?i)^" + r.Written); {
-	case err == nil:
-	case !r.Restricts():
-		return "it is not a regular expression that minato supports (RE2, without look-ahead and back references)"
-	default: // whatever it means, its requests must not reach a backend unprotected
-		r.Regexp = widened(r.Written)
-		protection := r.protection
-		protection.Annotations = append(slices.Clip(protection.Annotations),
-			fmt.Sprintf("path %s (an expression that minato does not support)", r.Written))
-		r.close(protection)
+	r.Regexp, _ = regexp.Compile("(?i)^" + r.Written)
+}
+
+// setBacktracking compiles an expression that RE2 lacks, if the host has room for it.
+func (r *rule) setBacktracking(room bool) (problem string) {
+	r.Regexp = widened(r.Written)
+	if room {
+		if e, err := pcre.Compile("(?i)^" + r.Written); err == nil {
+			r.Backtracking = e
+			return ""
+		}
 	}
+	if !r.Restricts() && !r.Policy.Snippet.Refuses() {
+		return fmt.Sprintf("it is not a regular expression that minato supports, or the host has more than %d with "+
+			"look-ahead or back references", pcre.MaxBacktracking)
+	}
+	protection := r.protection // whatever it means, its requests must not reach a backend unprotected
+	protection.Annotations = append(slices.Clip(protection.Annotations),
+		fmt.Sprintf("path %s (an expression that minato does not support)", r.Written))
+	r.close(protection)
 	return ""
 }
 

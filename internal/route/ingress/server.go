@@ -49,8 +49,15 @@ func (h *host) addAppRoot(rules []claimedRule) {
 			}
 		}
 	}
+	if by == nil {
+		return
+	}
+	for _, r := range h.paths {
+		if r.Backtracking != nil && h.reaches(by, r) { // it may be the rule for "/"
+			r.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy.AppRoot })
+		}
+	}
 	switch {
-	case by == nil:
 	case root != nil:
 		root.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy.AppRoot })
 	case h.name != "":
@@ -58,22 +65,6 @@ func (h *host) addAppRoot(rules []claimedRule) {
 		r.Path, r.Written, r.Type = "/", "/", model.PathExact
 		r.redirect(302, variable("http_host"), literal(by.Policy.AppRoot))
 		h.add(r)
-	}
-}
-
-// addServerHeaders gives the responses of all rules the headers in the oldest server-snippet.
-func (h *host) addServerHeaders(rules []claimedRule) {
-	n := slices.IndexFunc(rules, func(r claimedRule) bool { return len(r.ingress.Server.Headers) > 0 })
-	if n < 0 {
-		return
-	}
-	i := rules[n].ingress
-	for _, r := range h.all() {
-		if r.of != i && !r.Passthrough && h.reaches(i, r) {
-			r.changePolicy(func(p *model.RoutePolicy) {
-				p.ResponseHeaders = slices.Concat(i.Server.Headers, p.ResponseHeaders)
-			})
-		}
 	}
 }
 

@@ -1,6 +1,10 @@
 package table
 
-import "minato/internal/model"
+import (
+	"cmp"
+
+	"minato/internal/model"
+)
 
 // Request has the parts of a request that every look-up needs.
 type Request struct {
@@ -27,7 +31,10 @@ type Result struct {
 	Rule *Rule // nil: error 404, or 421 if Misdirected
 	// Misdirected says that the host is not served on this connection, so the client must open another one.
 	Misdirected bool
-	Security    *model.HostTLS // of the host, also without a Rule; may be nil
+	// Snippets is the rule at which snippets have begun to run; nil if none have. They may have read variables that are
+	// only known with its Controller, or with the client's certificate.
+	Snippets *Rule
+	Security *model.HostTLS // of the host, also without a Rule; may be nil
 
 	hasTLS bool // the host of Rule has TLS, or a more specific one for the same name does
 }
@@ -41,7 +48,7 @@ func (r Result) RedirectsToHTTPS() bool {
 	return when == model.RedirectAlways || when == model.RedirectTLSHosts && r.hasTLS
 }
 
-// Lookup finds the rule for a request. It allocates nothing, unless it refuses the request.
+// Lookup finds the rule for a request. It allocates nothing, unless it refuses the request or runs snippets.
 func (t Table) Lookup(q Request, value Variables) Result { return t.Port(q.Port).Lookup(q, value) }
 
 // Lookup is Table.Lookup at this port, whatever q.Port is.
@@ -53,17 +60,36 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if p.TLS && (l.TakesStreams() || q.SNI != q.Host && p.Listener(q.SNI) != l) {
 		return Result{Misdirected: true}
 	}
-	found := l.match(q.Host, q.Path.Match, value)
-	for _, reading := range q.Path.Others {
-		stricter, ok := stricterOf(found, l.match(q.Host, reading, value))
+	found := l.match(q.Host, q.Path.Match, q.Path, value)
+	compare := func(other Result) bool {
+		stricter, ok := stricterOf(found, other)
 		if !ok {
-			found.Rule = found.Rule.refusal(400, "Bad Request", "The path is ambiguous.")
+			stricter = found
+			stricter.Rule = cmp.Or(found.Rule, other.Rule).refusal(400, "Bad Request", "The path is ambiguous.")
+		}
+		stricter.Snippets = cmp.Or(found.Snippets, other.Snippets)
+		found = stricter
+		return ok
+	}
+	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
+	if r := found.Rule; r != nil && r.Run != nil && r.Run.readsTarget && value(RawTarget) != value("request_uri") {
+		compare(l.match(q.Host, q.Path.Match, q.Path, func(name string) string {
+			if name == "request_uri" {
+				name = RawTarget
+			}
+			return value(name)
+		}))
+	}
+	for _, reading := range q.Path.Others {
+		if !compare(l.match(q.Host, reading, q.Path, value)) {
 			return found
 		}
-		found = stricter
 	}
 	if found.Rule == nil {
-		found.Rule = p.Fallback
+		if found.Rule = p.Fallback; p.Fallback.runs() && found.Snippets == nil {
+			alone := Host{Rules: NewRules(p.Fallback)}
+			found.Snippets, found.Rule = p.Fallback, alone.runSnippets(p.Fallback, q.Path.Match, q.Path, value)
+		}
 	}
 	if found.Rule != nil && found.Rule.blocks(value) {
 		found.Rule = found.Rule.refusal(403, "Forbidden", "Requests from this client are not allowed.")
@@ -75,10 +101,14 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 func (l *Listener) TakesStreams() bool { return l.Of != nil && l.Of.Protocol == model.ListenTLS }
 
 // match finds the rule for one reading of a path.
-func (l *Listener) match(name, path string, value Variables) (found Result) {
+func (l *Listener) match(name, path string, sent Path, value Variables) (found Result) {
 	l.Hosts.find(name, func(h *Host) bool {
 		found.Rule, found.hasTLS = h.Rules.first(path, value), found.hasTLS || h.TLS != nil
 		found.Security = h.Security
+		if found.Rule.runs() || found.Rule == nil && h.Server != nil {
+			found.Snippets = cmp.Or(found.Rule, h.Server)
+			found.Rule = h.runSnippets(found.Rule, path, sent, value)
+		}
 		return found.Rule != nil || !h.FallThrough
 	})
 	return found

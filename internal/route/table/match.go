@@ -15,7 +15,9 @@ type Match struct {
 	// expression as people see it.
 	Path   string
 	Regexp *regexp.Regexp // only with PathRegex
-	When   []Condition    // all must hold
+	// Backtracking is an expression that RE2 lacks; nil: none. Regexp then matches at least its paths.
+	Backtracking model.Expression
+	When         []Condition // all must hold
 }
 
 // Matches reports whether a request is for the rule. path has the form of Path.Match.
@@ -39,7 +41,11 @@ func (m *Match) MatchesPath(path string) bool {
 	case model.PathStart:
 		return strings.HasPrefix(path, m.Path)
 	case model.PathRegex:
-		return m.Regexp.MatchString(path)
+		if matches := m.Regexp.MatchString(path); !matches || m.Backtracking == nil {
+			return matches
+		}
+		groups, err := m.Backtracking.Groups(path)
+		return groups != nil || err != nil // then no later rule gets the request, and Lookup refuses it
 	}
 	rest, ok := strings.CutPrefix(path, m.Path)
 	return ok && (rest == "" || rest[0] == '/')

@@ -64,7 +64,7 @@ func ParsePath(escaped string) (Path, error) {
 	}
 	whole := "/" + strings.Join(matched, "/")
 	p := Path{Match: mergeSlashes(whole), Escaped: "/" + strings.Join(kept, "/")}
-	for _, other := range append(lenient(p.Escaped), whole) {
+	for _, other := range append(lenient(p.Escaped), whole, mergeSlashes(unescapeKept.Replace(whole))) { // nginx's
 		if other != p.Match && !slices.Contains(p.Others, other) {
 			p.Others = append(p.Others, other)
 		}
@@ -89,7 +89,10 @@ func EscapedPath(u *url.URL) string {
 	return cmp.Or(escaped, "/")
 }
 
-var keepEscaped = strings.NewReplacer("%", "%25", "/", "%2F")
+var (
+	keepEscaped  = strings.NewReplacer("%", "%25", "/", "%2F")
+	unescapeKept = strings.NewReplacer("%25", "%", "%2F", "/")
+)
 
 func refusedRune(r rune) bool { return r < ' ' || r == 0x7f || r == '\\' }
 

@@ -41,6 +41,8 @@ func stricterOf(first, other Result) (stricter Result, ok bool) {
 	switch a, b := first.Rule, other.Rule; {
 	case b == nil || !b.Restricts() || a != nil && a.Covers(b):
 		return first, true
+	case !b.Stops() && b.Run != nil && (b.Run.Rewritten || len(b.Rewrite) > 0): // its path is made of the other reading
+	case !b.Stops() && a != nil && a.Run != nil && a.Run.Rewritten:
 	case a == nil || b.Covers(a):
 		return other, true
 	}
@@ -56,12 +58,15 @@ func (r *Rule) blocks(value Variables) bool {
 	return false
 }
 
+func errorAnswer(status int, title, text string) *model.Answer {
+	return &model.Answer{Status: status, Body: model.Text{{Literal: fmt.Sprintf("%d %s\n%s\n", status, title, text)}}}
+}
+
 // refusal returns a rule that answers one request for r with an error.
 func (r *Rule) refusal(status int, title, text string) *Rule {
-	body := model.Text{{Literal: fmt.Sprintf("%d %s\n%s\n", status, title, text)}}
 	out := &Rule{Match: r.Match, Source: r.Source, Host: r.Host, Written: r.Written, Default: r.Default, HSTS: r.HSTS,
 		Controller: r.Controller, AnswerProtects: true,
-		Policy: &model.RoutePolicy{Answer: &model.Answer{Status: status, Body: body}}}
+		Policy: &model.RoutePolicy{Answer: errorAnswer(status, title, text)}}
 	out.When = nil
 	return out
 }

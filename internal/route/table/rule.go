@@ -37,6 +37,11 @@ type Rule struct {
 	CookiePath string // of the cookie for Policy.Affinity
 	HSTS       string // the header Strict-Transport-Security of responses over HTTPS; empty: none
 
+	// Server stands for the server block around the rule, if its Policy.Snippet has steps or locations; nil otherwise.
+	Server *Rule
+	Scope  string // a rewrite leads only to rules with the same one
+	Run    *Run   // only in the copy of a rule that Lookup returns after snippets have run
+
 	Backends []Backend // empty if Policy has an Answer
 	Mirrors  []Mirror  // beside those of Policy
 	// ErrorPool answers the statuses in Policy.Errors, and with Policy.DefaultBackend all requests while no endpoint is
@@ -51,6 +56,8 @@ type Rank [5]uint16
 func (r *Rule) String() string {
 	what := r.Type.String() + " " + cmp.Or(r.Path, "/")
 	switch {
+	case r.Run != nil && r.Run.From == nil:
+		what = r.Run.Where
 	case r.Default:
 		what = "default"
 	case r.Passthrough:
@@ -70,9 +77,41 @@ func (r *Rule) String() string {
 	return fmt.Sprintf("%s -> %s (%s)", what, to, main.Source)
 }
 
+// Value returns the value of a variable that follows from the rule. For nil, these are empty.
+func (r *Rule) Value(name string) (value string, ok bool) {
+	if r == nil {
+		r = &noRule
+	}
+	switch name {
+	case "namespace":
+		return r.Source.Namespace, true
+	case "ingress_name":
+		return r.Source.Name, true
+	case "location_path":
+		return r.Written, true
+	case "service_name":
+		return r.Pool().Service.Name, true
+	case "service_port", "proxy_host", "proxy_upstream_name":
+		pool := r.Pool()
+		if pool.IsZero() {
+			return "", true
+		}
+		if name == "service_port" {
+			return pool.ServicePort(), true
+		}
+		return pool.Service.Namespace + "-" + pool.Service.Name + "-" + pool.ServicePort(), true
+	}
+	return "", false
+}
+
+var noRule Rule
+
 // Groups returns what the groups of a regular expression match in a path, the whole match first. It returns nil for
 // rules of other types.
 func (r *Rule) Groups(path Path) []string {
+	if r.Run != nil {
+		return r.Run.groups
+	}
 	if r.Regexp == nil {
 		return nil
 	}
@@ -82,6 +121,9 @@ func (r *Rule) Groups(path Path) []string {
 // RewritePath returns the path for the backend. Like every path, it is brought into its normal form, so that parts of a
 // request cannot become steps to other folders. It returns ErrPath if that is impossible.
 func (r *Rule) RewritePath(path Path) (Path, error) {
+	if r.Run != nil && r.Run.Rewritten {
+		path = r.Run.Path
+	}
 	if len(r.Rewrite) == 0 {
 		return path, nil
 	}

@@ -17,6 +17,7 @@
 //	rule.go        what happens to the requests of a rule
 //	match.go       which requests a rule is for
 //	index.go       finds the first rule that matches, without trying all
+//	snippet.go     takes a request through the snippets of nginx (location.go, steps.go)
 //	backend.go     divides the requests of a rule among pools
 //	protection.go  keeps requests from passing by a rule that protects
 //	path.go        brings paths into their normal form
@@ -91,6 +92,8 @@ type Listener struct {
 type Host struct {
 	Pattern
 	Rules Rules
+	// Server is Rule.Server for the requests that match none of Rules; nil if there are no snippets for them.
+	Server *Rule
 	// FallThrough lets the less specific hosts of the same listener have the requests that match none of Rules.
 	FallThrough bool
 	TLS         *TLS           // nil: nobody has configured TLS for the host

@@ -3,19 +3,42 @@ package nginx
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"minato/internal/model"
 )
 
 // variable matches a variable in a text: $name or ${name}. A group of an expression has one digit.
-var variable = regexp.MustCompile(`\$(?:([1-9])|\{([1-9])\}|([a-z_][a-z0-9_]*)|\{([a-z_][a-z0-9_]*)\})`)
+var variable = regexp.MustCompile(`\$(?:[1-9]|\{[1-9]\}|[A-Za-z_]\w*|\{[A-Za-z_]\w*\})`)
 
-// requestVariable matches the variables whose values the proxy knows.
-var requestVariable = regexp.MustCompile(`^([1-9]|scheme|host|http_host|best_http_host|request_uri|` +
-	`escaped_request_uri|uri|args|query_string|is_args|remote_addr|binary_remote_addr|request_method|server_port|req_id|` +
-	`request_id|pass_access_scheme|pass_server_port|proxy_add_x_forwarded_for|remote_user|` +
-	`namespace|ingress_name|service_name|service_port|location_path|(http|arg|cookie)_.+)$`)
+// requestVariable matches the variables that follow from a request and its rule.
+var requestVariable = regexp.MustCompile(`^([1-9]|scheme|https|host|http_host|best_http_host|server_name|request|` +
+	`request_uri|escaped_request_uri|uri|document_uri|args|query_string|is_args|remote_addr|binary_remote_addr|` +
+	`realip_remote_addr|request_method|server_port|server_protocol|req_id|request_id|pass_access_scheme|pass_port|` +
+	`pass_server_port|proxy_add_x_forwarded_for|remote_user|content_type|content_length|connection_upgrade|msec|` +
+	`time_iso8601|status|literal_dollar|namespace|ingress_name|service_name|service_port|location_path|` +
+	`proxy_host|proxy_upstream_name|(http|arg|cookie|sent_http)_.+)$`)
+
+// knownVariables has an entry for each part of the proxy that has variables. See exchange.value in package filter.
+var knownVariables = []*regexp.Regexp{requestVariable, tlsVariable}
+
+func knownVariable(name string) bool {
+	return slices.ContainsFunc(knownVariables, func(known *regexp.Regexp) bool { return known.MatchString(name) })
+}
+
+// variableName returns the name if a text is just one variable, and is empty otherwise. Only names of cookies keep
+// their case.
+func variableName(text string) string {
+	if variable.FindString(text) != text {
+		return ""
+	}
+	name := strings.Trim(text, "${}")
+	if strings.HasPrefix(name, "cookie_") || strings.HasPrefix(name, "upstream_cookie_") {
+		return name
+	}
+	return strings.ToLower(name)
+}
 
 // parse reads a text with variables. It has an error for a variable that the proxy does not know.
 func (r *reader) parse(s string) (model.Text, error) {
@@ -34,10 +57,12 @@ func (r *reader) parse(s string) (model.Text, error) {
 		if m == nil || m[0] != 0 {
 			return nil, fmt.Errorf(`"$" begins the name of a variable`)
 		}
-		name := strings.Trim(s[:m[1]], "${}")
+		name := variableName(s[:m[1]])
 		if header, ok := r.authVariables[name]; ok {
 			name = header
-		} else if !requestVariable.MatchString(name) && !tlsVariable.MatchString(name) {
+		} else if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
+			name = "sent_http_" + header // that of the backend; in a model.Text, the name is for the server of auth-url
+		} else if !knownVariable(name) {
 			return nil, fmt.Errorf("variable $%s is not known", name)
 		}
 		out = append(out, model.TextPart{Variable: name})

@@ -1,0 +1,92 @@
+package model
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// AddressRule is nginx's "allow" or "deny". The first rule with the client's address counts.
+type AddressRule struct {
+	Allow bool
+	Range netip.Prefix // the zero value: all addresses
+}
+
+func (r AddressRule) String() string {
+	verb, who := "deny ", "all"
+	if r.Allow {
+		verb = "allow "
+	}
+	if r.Range.IsValid() {
+		who = r.Range.String()
+	}
+	return verb + who
+}
+
+// Denies reports whether rules keep a client out. An address that is not valid passes no "deny".
+func Denies(rules []AddressRule, client netip.Addr) bool {
+	for _, r := range rules {
+		if !r.Range.IsValid() || r.Range.Contains(client) || !client.IsValid() && !r.Allow {
+			return !r.Allow
+		}
+	}
+	return false
+}
+
+// WithAddresses returns a copy of a, which may be nil, with rules behind its own lists. As in nginx, they have no
+// effect behind a list of allowed addresses.
+func (a *Access) WithAddresses(rules []AddressRule) *Access {
+	if len(rules) == 0 || a != nil && len(a.Allow) > 0 {
+		return a
+	}
+	var out Access
+	if a != nil {
+		out = *a
+	}
+	out.Deny = slices.Clone(out.Deny)
+	everybody := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+	var allowed []netip.Prefix
+	for _, r := range rules {
+		switch {
+		case r.Range.IsValid() && r.Allow:
+			allowed = append(allowed, r.Range)
+			continue
+		case r.Range.IsValid():
+			out.Deny = appendWithout(out.Deny, r.Range, allowed)
+			continue
+		case r.Allow && out.Any:
+			out.Allow = everybody
+		case r.Allow:
+		case len(allowed) == 0:
+			out.Deny = everybody
+		default:
+			out.Allow = allowed
+		}
+		break
+	}
+	if len(out.Allow)+len(out.Deny) == 0 {
+		return a
+	}
+	return &out
+}
+
+// appendWithout appends the parts of a range that lie in none of the holes. In a very long list, it appends more.
+func appendWithout(all []netip.Prefix, whole netip.Prefix, holes []netip.Prefix) []netip.Prefix {
+	const longest = 10_000
+	var inside []netip.Prefix
+	for _, hole := range holes {
+		if hole.Overlaps(whole) {
+			if hole.Bits() <= whole.Bits() {
+				return all
+			}
+			inside = append(inside, hole)
+		}
+	}
+	if len(inside) == 0 || len(all) > longest {
+		return append(all, whole)
+	}
+	bits, upper := whole.Bits(), whole.Addr().AsSlice()
+	upper[bits/8] |= 0x80 >> (bits % 8)
+	second, _ := netip.AddrFromSlice(upper) // it has the length of an address
+	all = appendWithout(all, netip.PrefixFrom(whole.Addr(), bits+1), inside)
+	return appendWithout(all, netip.PrefixFrom(second, bits+1), inside)
+}

@@ -1,0 +1,107 @@
+package filter
+
+import (
+	"cmp"
+	"net/http"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/proxy/message"
+	"minato/internal/route/table"
+)
+
+// runSnippetsAgain repeats a look-up in which snippets did not know the client yet: the class of the host says who it
+// is, and the host checks its certificate. As in ingress-nginx, they never see a forwarded scheme or host.
+func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.Result {
+	before := x.origin
+	x.enterClass(found.Snippets.Controller)
+	addr, client := x.addr, x.client
+	x.origin = before
+	if addr != before.addr || x.verdict != nil {
+		x.addr, x.client = addr, client
+		found = x.routes.Plan.Lookup(q, x.variable)
+		x.origin = before
+	}
+	return found
+}
+
+// changeInput changes the header of the request itself, so that access control and variables see the new values.
+func changeInput(x *exchange) bool {
+	if s := x.policy.Snippet; s != nil {
+		for _, change := range s.Input {
+			replaceField(&x.in.Header, change.Name, change.Value.Expand(x.variable))
+		}
+	}
+	return false
+}
+
+// replaceField sets a field, or removes it if the value is empty. A name that ends with "*" is a beginning of names.
+func replaceField(h *message.Header, name, value string) {
+	if start, wildcard := strings.CutSuffix(name, "*"); wildcard {
+		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
+			return len(f.Name) >= len(start) && strings.EqualFold(f.Name[:len(start)], start) && !message.Framing(f.Name)
+		})
+	} else if h.Del(name); value != "" {
+		h.Add(name, value)
+	}
+}
+
+// answerTypes are the types that nginx gives its own answers by the path, as far as people use them.
+var answerTypes = map[string]string{".txt": "text/plain", ".json": "application/json", ".xml": "text/xml",
+	".html": "text/html", ".js": "application/javascript", ".css": "text/css"}
+
+// prepareResponse removes the headers of a backend that a snippet hides, and gives the text of a "return" its type.
+func (x *exchange) prepareResponse(s *model.Snippet) {
+	h := &x.response.Header
+	if x.source == fromBackend {
+		for _, name := range s.Hidden {
+			h.Del(name)
+		}
+	}
+	a := x.policy.Answer
+	if x.source != fromPolicy || a == nil || len(a.Location) > 0 {
+		return
+	}
+	kind := cmp.Or(answerTypes[strings.ToLower(path.Ext(x.value("uri")))], s.Type)
+	switch {
+	case a.Status == http.StatusNoContent:
+		h.Del("Content-Type")
+	case kind != "" && (a.Status < http.StatusBadRequest || a.Body.String() != ""):
+		h.Set("Content-Type", kind)
+	}
+}
+
+// changeResponse applies the headers of a policy with their values. As in nginx, add_header comes last, wherever it is
+// written.
+func (x *exchange) changeResponse(values []string) {
+	h, status, all := &x.response.Header, x.response.Status, x.policy.ResponseHeaders
+	for i, header := range all {
+		if !header.Add && (header.Only == nil || x.responseMatches(header.Only)) {
+			replaceField(h, header.Name, values[i])
+		}
+	}
+	if s := x.policy.Snippet; s != nil && s.Expires != nil && !s.Expires.Off && successful(status) {
+		control := "no-cache"
+		if s.Expires.Seconds >= 0 {
+			control = "max-age=" + strconv.Itoa(s.Expires.Seconds)
+		}
+		at := time.Now().Add(time.Duration(s.Expires.Seconds) * time.Second)
+		h.Set("Expires", cmp.Or(s.Expires.Date, at.UTC().Format(http.TimeFormat)))
+		h.Set("Cache-Control", control)
+	}
+	for i, header := range all {
+		if header.Add && values[i] != "" && (header.Always || successful(status)) {
+			h.Add(header.Name, values[i])
+		}
+	}
+}
+
+func (x *exchange) responseMatches(m *model.ResponseMatch) bool {
+	kind, _, _ := strings.Cut(x.response.Header.Get("Content-Type"), ";")
+	return (len(m.Statuses) == 0 || slices.Contains(m.Statuses, x.response.Status)) &&
+		(len(m.Types) == 0 || slices.Contains(m.Types, strings.ToLower(strings.TrimSpace(kind))))
+}

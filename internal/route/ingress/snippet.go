@@ -1,0 +1,160 @@
+package ingress
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// serverKey has what the server block of a rule is made of. Each part may be nil.
+type serverKey struct {
+	oldest, own *model.Ingress
+	class       *model.Controller
+}
+
+// addSnippets gives each rule the server-snippet of the oldest Ingress that has one, and the snippets of its class.
+// Outside of classes that were taken over, the rules of a younger Ingress also get its own.
+func (h *host) addSnippets(rules []claimedRule) {
+	if len(rules) > 0 && rules[0].To != "" { // a host that only redirects is another server
+		return
+	}
+	var with []*model.Ingress
+	for _, r := range rules {
+		if r.ingress.Server.Snippet != nil && !slices.Contains(with, r.ingress) {
+			with = append(with, r.ingress)
+		}
+	}
+	servers := map[serverKey]*table.Rule{}
+	serverOf := func(r *rule) *table.Rule {
+		key := serverKey{class: r.of.Controller}
+		if n := slices.IndexFunc(with, func(i *model.Ingress) bool { return h.reaches(i, r) }); n >= 0 {
+			key.oldest = with[n]
+		}
+		if own := r.of.Server.Snippet; own != nil && (key.oldest == nil || own.Written != key.oldest.Server.Snippet.Written) {
+			key.own = r.of
+		}
+		if key.own != nil && key.oldest != nil && r.of.Adopted {
+			key.own = nil
+			h.hint(r.of.Name, fmt.Sprintf("its server-snippet has no effect for %s, as in ingress-nginx, because the "+
+				"older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
+		}
+		if _, has := servers[key]; !has {
+			servers[key] = h.newServer(key, r.of)
+		}
+		return servers[key]
+	}
+	for _, r := range h.all() {
+		if !r.Passthrough {
+			r.Scope = h.scope(r.of)
+			h.reportClosed(r.of, r.Policy.Snippet)
+			r.inherit(serverOf(r))
+		}
+	}
+	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r claimedRule) bool { return r.ingress.Protection.Hosts }) {
+		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))
+	}
+	h.closePassthrough()
+}
+
+// scope keeps rewrites within a namespace where namespaces do not decide for each other: see reaches.
+func (h *host) scope(i *model.Ingress) string {
+	if h.name != "" || i.SharesHosts || i.Adopted {
+		return ""
+	}
+	return i.Name.Namespace
+}
+
+// newServer returns the rule that stands for a server block; nil if it has no directives.
+func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
+	var s *model.Snippet
+	for _, i := range []*model.Ingress{key.oldest, key.own} {
+		if i != nil {
+			h.reportClosed(i, i.Server.Snippet)
+			s = s.Then(i.Server.Snippet)
+		}
+	}
+	if key.class != nil {
+		h.reportClosed(of, key.class.Snippets.Server)
+		s = s.Then(key.class.Snippets.Server)
+		if top := key.class.Snippets.HTTP; top != nil {
+			inside := *cmp.Or(s, new(model.Snippet))
+			inside.SnippetSettings = inside.Inside(top.SnippetSettings)
+			s = &inside
+		}
+	}
+	if s == nil {
+		return nil
+	}
+	r := bareRule(cmp.Or(key.oldest, of))
+	r.Policy, r.Scope = &model.RoutePolicy{HTTPS: model.RedirectNever, Snippet: s}, h.scope(r.of)
+	return r.finish(h.name)
+}
+
+// withClassSnippets gives a rule that belongs to no host the snippets of its class.
+func withClassSnippets(bare table.Rule) *table.Rule {
+	r := &rule{Rule: bare, of: &model.Ingress{Adopted: true, Controller: bare.Controller}}
+	r.inherit(newHost("").newServer(serverKey{class: bare.Controller}, r.of))
+	return &r.Rule
+}
+
+func (h *host) reportClosed(i *model.Ingress, s *model.Snippet) {
+	const most = 10
+	reasons := s.ClosedParts()
+	for _, reason := range reasons[:min(len(reasons), most)] {
+		h.problem(i.Name, "%s", reason)
+		h.part(i.Name).Closed = true
+	}
+}
+
+// inherit gives a rule the settings of its server, which may be nil.
+func (r *rule) inherit(server *table.Rule) {
+	if server == nil {
+		return
+	}
+	outer := server.Policy.Snippet
+	if outer.Runs() {
+		r.Server = server
+	}
+	r.changePolicy(func(p *model.RoutePolicy) {
+		s := *cmp.Or(p.Snippet, new(model.Snippet))
+		if len(s.Addresses) == 0 && len(outer.Addresses) > 0 {
+			if a := p.Access; a != nil && a.Any && len(a.Deny) > 0 && len(a.Allow) == 0 {
+				all := *a // nginx may forget the server's rules here, so they must not replace a password
+				all.Any, p.Access = false, &all
+			}
+			p.Access = p.Access.WithAddresses(outer.Addresses)
+		}
+		s.SnippetSettings = s.Inside(outer.SnippetSettings)
+		s.Headers, p.Snippet, p.Unlogged = nil, &s, p.Unlogged || s.Unlogged
+		switch {
+		case !r.of.Adopted:
+			p.ResponseHeaders = slices.Concat(outer.Headers, p.ResponseHeaders)
+		case p.Access != nil && p.Access.External != nil: // ingress-nginx writes an add_header for its cookies
+			added := func(h model.Header) bool { return h.Add }
+			p.ResponseHeaders = slices.Concat(slices.DeleteFunc(slices.Clone(outer.Headers), added), p.ResponseHeaders)
+		default:
+			p.ResponseHeaders = model.InheritHeaders(outer.Headers, p.ResponseHeaders)
+		}
+	})
+}
+
+// closePassthrough closes TLS connections to a Service whose requests a snippet protects.
+func (h *host) closePassthrough() {
+	p := h.passthrough
+	if p == nil || p.Closed() {
+		return
+	}
+	for _, r := range h.all() {
+		s := r.Policy.Snippet
+		if r.Pool().Service == p.Pool().Service && s != nil && (s.Refuses() ||
+			r.Server != nil && r.Server.Policy.Snippet.Refuses() ||
+			len(s.Addresses) > 0 && r.Policy.Access != p.Policy.Access) {
+			p.close(model.Protection{Annotations: []string{
+				fmt.Sprintf("the snippets for %s (impossible with ssl-passthrough)", r.Source)}})
+			return
+		}
+	}
+}

@@ -1,0 +1,76 @@
+package route
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"minato/internal/route/table"
+)
+
+// question is the request that Explain follows: a GET without headers, from no particular address.
+type question struct {
+	host, path string
+	https      bool
+	assumed    []string // the variables that were read, and that another request for the same address may change
+}
+
+func (q *question) value(name string) string {
+	scheme, port, on := "http", "80", ""
+	if q.https {
+		scheme, port, on = "https", "443", "on"
+	}
+	switch name = strings.TrimPrefix(name, table.AllFields); name {
+	case "host", "http_host", "best_http_host", "server_name":
+		return q.host
+	case "request_uri", table.RawTarget:
+		return q.path
+	case "scheme", "pass_access_scheme":
+		return scheme
+	case "server_port", "pass_server_port", "pass_port":
+		return port
+	case "https":
+		return on
+	case "is_args", "args", "and_args": // every rewrite passes them on
+	default:
+		if !slices.Contains(q.assumed, "$"+name) {
+			q.assumed = append(q.assumed, "$"+name)
+		}
+	}
+	return table.PlainRequest(name)
+}
+
+// addSnippets adds to the outcome what snippets have done, and what they would do for other requests.
+func (e *Explanation) addSnippets(q *question) {
+	if e.Rule == nil || e.Rule.Run == nil {
+		return
+	}
+	if run := e.Rule.Run; run.Rewritten && e.Answered {
+		e.Outcome += ", after a rewrite to " + run.Path.Escaped
+	} else if run.Query != "" && !e.Answered && !e.Redirect {
+		e.Outcome += "; the query is " + run.Query
+	}
+	if len(q.assumed) > 0 {
+		e.Outcome += fmt.Sprintf("; the result depends on %s, and is that for a GET request without headers, from an "+
+			"unknown address", strings.Join(q.assumed, ", "))
+	}
+}
+
+// usedRule returns the rule of the table that a rule for one request was made of; nil if there is none.
+func usedRule(r *table.Rule) *table.Rule {
+	if r != nil && r.Run != nil {
+		return r.Run.From
+	}
+	return r
+}
+
+// snippetAttributes lists what snippets do to the requests of a rule.
+func snippetAttributes(r *table.Rule) (all []string) {
+	if r.Server != nil {
+		all = append(all, fmt.Sprintf("serverSnippet={%s}", r.Server.Policy.Snippet))
+	}
+	if s := r.Policy.Snippet; s != nil && s.String() != "" {
+		all = append(all, fmt.Sprintf("snippet={%s}", s))
+	}
+	return all
+}

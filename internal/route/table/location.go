@@ -1,0 +1,62 @@
+package table
+
+import (
+	"strings"
+
+	"minato/internal/model"
+)
+
+// place is where a request is served: at a rule, at a location of a snippet, or nowhere.
+type place struct {
+	rule     *Rule
+	location *model.SnippetLocation
+}
+
+// findPlace chooses between locations and the rule for a path, which may be nil. As in nginx, an exact path comes
+// first, then the first regular expression, then the longest beginning.
+func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, error) {
+	var longest *model.SnippetLocation
+	for i := range all {
+		switch l := &all[i]; {
+		case l.Type == model.PathExact && l.Path == path:
+			return place{location: l}, nil
+		case l.Type == model.PathStart && strings.HasPrefix(path, l.Path) &&
+			(longest == nil || len(l.Path) > len(longest.Path)):
+			longest = l
+		}
+	}
+	best := place{rule: rule}
+	if rule != nil && rule.Type != model.PathRegex && rule.Type != model.PathStart && rule.Path == path {
+		return best, nil // a Prefix is also an exact location
+	}
+	if longest != nil && beats(longest, rule) {
+		if best = (place{location: longest}); longest.NoRegex {
+			return best, nil
+		}
+	}
+	regexRule := rule != nil && rule.Type == model.PathRegex
+	for i := range all {
+		if l := &all[i]; l.Type == model.PathRegex && !(l.Late && regexRule) {
+			if groups, err := l.Pattern.Groups(path); groups != nil || err != nil {
+				return place{location: l}, err
+			}
+		}
+	}
+	if regexRule {
+		return place{rule: rule}, nil
+	}
+	return best, nil
+}
+
+// beats reports whether a location has a longer beginning than a rule. nginx refuses two with the same one; here the
+// location then counts if it has anything to say.
+func beats(l *model.SnippetLocation, rule *Rule) bool {
+	if rule == nil || rule.Type == model.PathRegex {
+		return true
+	}
+	length := len(rule.Path)
+	if rule.Type == model.PathPrefix {
+		length++ // for its slash
+	}
+	return len(l.Path) > length || len(l.Path) == length && (l.Runs() || l.Closed != "" || len(l.Addresses) > 0)
+}

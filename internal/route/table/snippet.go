@@ -1,0 +1,259 @@
+package table
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"slices"
+
+	"minato/internal/model"
+)
+
+// This file takes a request through snippets, in the phases of nginx:
+//
+//	steps of the server ─► search the location ─► its steps ─► a rule for this one request
+//	                             ▲                    │
+//	                             └─ the path is new ──┘
+//
+// The result is an ordinary rule, so the proxy, explain and the check of ambiguous paths all see the same outcome.
+
+// maxSearches is how often nginx searches a location again after a rewrite.
+const maxSearches = 10
+
+var errTooLong = errors.New("snippets do not come to an end")
+
+// runs reports whether the outcome for a request depends on more than the rule. r may be nil.
+func (r *Rule) runs() bool {
+	return r != nil && (r.Server != nil || r.Backtracking != nil || r.Policy.Snippet.Runs())
+}
+
+// runSnippets returns the rule for a request, or nil. matched is the rule for its path, and may be nil too.
+func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables) *Rule {
+	if matched != nil && matched.Closed() {
+		return matched
+	}
+	r := runner{Run: &Run{Path: Path{Match: path}}, host: h, rule: matched, server: h.Server, sent: q}
+	if matched != nil {
+		r.server = matched.Server
+	}
+	first := cmp.Or(matched, r.server)
+	out, err := r.serve(func(name string) string { return r.value(request, name) }, first)
+	switch {
+	case errors.Is(err, ErrPath):
+		return first.refusal(400, "Bad Request", "The path is ambiguous.")
+	case err != nil:
+		return first.refusal(500, "Internal Server Error", "The rules for this address take too long.")
+	}
+	return out
+}
+
+func (r *runner) serve(value Variables, first *Rule) (*Rule, error) {
+	var locations []model.SnippetLocation
+	if r.server != nil {
+		s := r.server.Policy.Snippet
+		if _, err := r.steps(value, s.Steps); err != nil || r.answer != nil {
+			r.Where = "server-snippet"
+			return r.ownAnswer(r.server, s.SnippetSettings), err
+		}
+		locations = s.Locations
+	}
+	if r.rule != nil && r.rule.Policy.AppRoot != "" && r.Path.Match == "/" && !r.Rewritten {
+		return r.rule, nil // its redirect comes before all locations
+	}
+	for range maxSearches + 1 {
+		r.moved, r.branch, r.Where = false, nil, ""
+		to, err := r.search(value, locations)
+		if err != nil {
+			return nil, err
+		}
+		var out *Rule
+		switch r.rule = to.rule; {
+		case to.rule != nil && to.rule.Scope != first.Scope:
+			return nil, nil
+		case to.rule != nil:
+			out, err = r.enterRule(value)
+		case to.location != nil:
+			out, err = r.enterLocation(value, to.location, r.server, r.server.Policy.Snippet.SnippetSettings)
+		case r.server != nil && r.denied(value, r.server.Policy.Snippet.Addresses):
+			r.Where, r.answer = "server-snippet", forbidden
+			return r.ownAnswer(r.server, r.server.Policy.Snippet.SnippetSettings), nil
+		}
+		if err != nil || out != nil || !r.moved {
+			return out, err
+		}
+	}
+	return nil, errTooLong
+}
+
+// search finds the place for the path. Lookup checks the other readings of the client's path, but not of a new one.
+func (r *runner) search(value Variables, locations []model.SnippetLocation) (place, error) {
+	find := func(path string) (place, error) {
+		return findPlace(locations, r.host.Rules.first(path, value), path)
+	}
+	to, err := find(r.Path.Match)
+	for _, reading := range r.Path.Others {
+		other, err := find(reading)
+		if err != nil {
+			return to, err
+		}
+		if o := other.rule; other.location != to.location || o != nil && (o.Policy.Snippet.Refuses() ||
+			o != to.rule && o.Restricts() && (to.rule == nil || !to.rule.Covers(o))) {
+			return to, ErrPath
+		}
+	}
+	return to, err
+}
+
+// enterRule runs the snippet of a rule. It returns nil if the location must be searched again.
+func (r *runner) enterRule(value Variables) (*Rule, error) {
+	rule := r.rule
+	if rule.Closed() {
+		return rule, nil
+	}
+	if err := r.matchRule(); err != nil {
+		return nil, err
+	}
+	s := cmp.Or(rule.Policy.Snippet, noSnippet)
+	settings := s.SnippetSettings
+	settings.Headers = rule.Policy.ResponseHeaders
+	nested, err := findPlace(s.Locations, nil, r.Path.Match)
+	if err != nil {
+		return nil, err
+	}
+	if nested.location != nil {
+		return r.enterLocation(value, nested.location, rule, settings)
+	}
+	stopped, err := r.steps(value, s.Steps)
+	if err != nil {
+		return nil, err
+	}
+	// rewrite-target and the redirects of annotations are the last steps of a location.
+	if !stopped && (len(rule.Rewrite) > 0 || rule.Policy.Answer != nil) && rule.MatchesPath(r.Path.Match) {
+		if r.moved, err = false, r.matchRule(); err != nil {
+			return nil, err
+		}
+	}
+	if r.moved && r.answer == nil && (stopped || rule.Policy.Answer == nil) {
+		return nil, nil
+	}
+	out := r.derive(rule, settings)
+	if stopped {
+		out.Rewrite, out.Policy.RewriteQuery = nil, nil
+	}
+	if r.answer == nil && len(s.AuthSteps) > 0 && out.Policy.Access != nil && out.Policy.Access.External != nil {
+		err = r.askAuthSteps(value, out, s.AuthSteps)
+	}
+	return out, err
+}
+
+// matchRule takes the groups of the rule's expression.
+func (r *runner) matchRule() error {
+	switch {
+	case r.rule.Backtracking != nil:
+		groups, err := r.rule.Backtracking.Groups(r.Path.Match)
+		if err != nil || groups == nil { // it was chosen because an earlier search took too long
+			return errTooLong
+		}
+		r.keepGroups(groups, r.rule.Backtracking.Names(), true)
+	case r.rule.Regexp != nil:
+		r.keepGroups(r.rule.Regexp.FindStringSubmatch(r.Path.Match), r.rule.Regexp.SubexpNames(), true)
+	}
+	return nil
+}
+
+// askAuthSteps changes the access control of out if the steps answer in place of the server of auth-url.
+func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetStep) error {
+	groups, ofPath := r.groups, r.groupsOfPath
+	_, err := r.steps(value, steps)
+	r.groups, r.groupsOfPath = groups, ofPath
+	if err != nil || r.answer == nil {
+		return err
+	}
+	if r.answer.Status >= 300 {
+		r.stop(out)
+		return nil
+	}
+	access := *out.Policy.Access
+	headers := slices.Clip(out.Policy.RequestHeaders)
+	for _, name := range access.External.Headers { // the backend trusts them, so they must not come from the client
+		headers = append(headers, model.Header{Name: name})
+	}
+	access.External, out.Policy.Access, out.Policy.RequestHeaders = nil, nil, headers
+	if !access.Any && (len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil) {
+		out.Policy.Access = &access
+	}
+	return nil
+}
+
+// enterLocation runs a location of a snippet, which has no backend. It returns nil if the request goes elsewhere.
+func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Rule,
+	outer model.SnippetSettings) (*Rule, error) {
+	r.Where = l.Written
+	settings := l.Inside(outer)
+	if l.Pattern != nil {
+		if _, err := r.match(l.Pattern, r.Path.Match, true); err != nil {
+			return nil, err
+		}
+	}
+	switch nested, err := findPlace(l.Locations, nil, r.Path.Match); {
+	case err != nil:
+		return nil, err
+	case l.Internal && !r.Rewritten:
+		r.answer = notFound
+	case l.Closed != "":
+		r.closed, r.answer = l.Closed, unavailable
+	case nested.location != nil:
+		return r.enterLocation(value, nested.location, of, settings)
+	default:
+		if _, err := r.steps(value, l.Steps); err != nil || r.moved && r.answer == nil {
+			return nil, err
+		}
+	}
+	if r.answer == nil && r.denied(value, settings.Addresses) {
+		r.answer = forbidden
+	}
+	r.answer = cmp.Or(r.answer, notFound) // nginx would look for a file, and ingress-nginx has none
+	return r.ownAnswer(of, settings), nil
+}
+
+func (r *runner) denied(value Variables, rules []model.AddressRule) bool {
+	if len(rules) == 0 {
+		return false
+	}
+	client, _ := netip.ParseAddr(value("remote_addr")) // Denies is strict with one that is not valid
+	return model.Denies(rules, client.WithZone("").Unmap())
+}
+
+var (
+	noSnippet   = new(model.Snippet)
+	forbidden   = errorAnswer(403, "Forbidden", "Requests from this address are not allowed.")
+	notFound    = errorAnswer(404, "Not Found", "This address has no backend.")
+	unavailable = &model.Answer{Status: 503}
+)
+
+// ownAnswer returns the rule for an answer that is given outside of the location of a rule.
+func (r *runner) ownAnswer(of *Rule, settings model.SnippetSettings) *Rule {
+	out := r.derive(of, settings)
+	out.Policy.CORS, r.From = nil, nil
+	return out
+}
+
+// derive returns a copy of a rule with the outcome of the steps. As in nginx, the last true "if" has its settings.
+func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
+	if r.branch != nil {
+		settings = r.branch.Inside(settings)
+	}
+	out, policy := *from, *from.Policy
+	out.Policy, out.Run, r.From = &policy, r.Run, from
+	policy.Snippet, policy.ResponseHeaders = &model.Snippet{SnippetSettings: settings}, settings.Headers
+	policy.AppRoot, policy.Unlogged = "", policy.Unlogged || settings.Unlogged
+	if r.answer != nil {
+		r.stop(&out)
+	}
+	return &out
+}
+
+func (r *runner) stop(out *Rule) {
+	out.Policy.Answer, out.AnswerProtects, out.ClosedBecause = r.answer, true, r.closed
+	out.Backends, out.Rewrite = nil, nil
+}

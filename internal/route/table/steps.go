@@ -1,0 +1,289 @@
+package table
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+)
+
+// Run is what snippets have made of one request.
+type Run struct {
+	From      *Rule  // the rule of the table that serves it; nil if a snippet answers before that
+	Where     string // the part of a snippet that answers then
+	Rewritten bool
+	Path      Path // only Match is set unless it is Rewritten
+	NewQuery  bool
+	Query     string // with NewQuery: that for the backend, with "?" before it
+
+	variables    map[string]string
+	groups       []string
+	groupsOfPath bool // they are without escapes
+	readsTarget  bool // a step has read $request_uri
+}
+
+// RawTarget is the variable for the path and the query as the client wrote them.
+const RawTarget = "raw_request_uri"
+
+// AllFields comes before the variable for a header to get all its values. nginx joins them, so a condition sees each.
+const AllFields = "all_"
+
+// maxValue bounds variables and addresses, which steps could otherwise double again and again.
+const maxValue = 64 << 10
+
+// Value returns the value of a variable that snippets decide about. r may be nil.
+func (r *Run) Value(name string) (value string, ok bool) {
+	switch {
+	case r == nil:
+	case len(name) == 1:
+		return groupOf(r.groups, name), true
+	case strings.HasPrefix(name, model.SetVariable):
+		return r.variables[name], true
+	case name == "uri" || name == "document_uri":
+		return r.Path.Match, true
+	case r.NewQuery:
+		return QueryValue(r.Query, name)
+	}
+	return "", false
+}
+
+// QueryValue returns the value of a variable that follows from a query, as it is written there.
+func QueryValue(query, name string) (value string, ok bool) {
+	args := strings.TrimPrefix(query, "?")
+	switch name {
+	case "args", "query_string":
+		return args, true
+	case "is_args":
+		return "?"[:min(1, len(args))], true
+	case "and_args": // none of nginx's: the query for an address that has one
+		return "&"[:min(1, len(args))] + args, true
+	}
+	wanted, ok := strings.CutPrefix(name, "arg_")
+	if ok {
+		for part := range strings.SplitSeq(args, "&") {
+			if key, value, _ := strings.Cut(part, "="); strings.EqualFold(key, wanted) {
+				return value, true
+			}
+		}
+	}
+	return "", ok
+}
+
+// runner has the state of a Run while snippets run. The Variables are not a field, because they would then escape to
+// the heap for every request.
+type runner struct {
+	*Run
+	host         *Host
+	rule, server *Rule // each may be nil
+	sent         Path  // by the client
+
+	moved  bool           // the location must be searched again
+	branch *model.Snippet // of the last "if" that held
+	answer *model.Answer
+	closed string
+}
+
+func (r *runner) value(request Variables, name string) string {
+	if value, ok := r.Value(name); ok {
+		return value
+	}
+	if value, ok := r.rule.Value(name); ok {
+		return value
+	}
+	if strings.HasPrefix(name, model.MapVariable) {
+		for _, rule := range [...]*Rule{r.rule, r.server} {
+			if rule != nil && rule.Controller != nil {
+				return rule.Controller.Snippets.Maps[name].Value(func(name string) string { return r.value(request, name) })
+			}
+		}
+	}
+	r.readsTarget = r.readsTarget || name == "request_uri"
+	return request(name)
+}
+
+// expand is Text.Expand within maxValue.
+func expand(t model.Text, value Variables) (text string, err error) {
+	size := 0
+	text = t.Expand(func(name string) string {
+		v := value(name)
+		if size += len(v); size > maxValue {
+			err = errTooLong
+			return ""
+		}
+		return v
+	})
+	return text, err
+}
+
+// steps runs steps until one of them stops the others.
+func (r *runner) steps(value Variables, all []model.SnippetStep) (stopped bool, err error) {
+	for _, s := range all {
+		switch {
+		case s.Set != nil:
+			err = r.set(value, s.Set)
+		case s.Rewrite != nil:
+			stopped, err = r.rewrite(value, s.Rewrite)
+		case s.Return != nil:
+			return true, r.give(value, s.Return.Status, s.Return.Location, s.Return.Body)
+		case s.If != nil:
+			stopped, err = r.choose(value, s.If)
+		default:
+			stopped, r.moved = true, false
+		}
+		if stopped || err != nil {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+func (r *runner) set(value Variables, s *model.SnippetSet) error {
+	text, err := expand(s.Value, value)
+	if s.Variable == "args" {
+		r.setQuery("?" + text)
+	} else {
+		r.assign(s.Variable, text)
+	}
+	return err
+}
+
+func (r *runner) assign(name, value string) {
+	if r.variables == nil {
+		r.variables = map[string]string{}
+	}
+	r.variables[name] = value
+}
+
+func (r *runner) setQuery(query string) {
+	if r.NewQuery, r.Query = true, EscapeArgument(query, "#"); query == "?" {
+		r.Query = ""
+	}
+}
+
+func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err error) {
+	name := c.Variable
+	if strings.HasPrefix(name, "http_") && name != "http_host" {
+		name = AllFields + name
+	}
+	subject := value(name)
+	holds := subject != "" && subject != "0"
+	if c.Pattern != nil {
+		holds, err = r.match(c.Pattern, subject, c.Variable == "uri" || c.Variable == "document_uri")
+	} else if c.Compares {
+		var other string
+		other, err = expand(c.Value, value)
+		holds = subject == other
+	}
+	if err != nil || holds == c.Negated {
+		return false, err
+	}
+	if c.Then.Closed != "" {
+		r.closed, r.answer = c.Then.Closed, unavailable
+		return true, nil
+	}
+	r.branch = c.Then
+	return r.steps(value, c.Then.Steps)
+}
+
+func (r *runner) match(e model.Expression, text string, ofPath bool) (bool, error) {
+	groups, err := e.Groups(text)
+	r.keepGroups(groups, e.Names(), ofPath)
+	return groups != nil, err
+}
+
+func (r *runner) keepGroups(groups, names []string, ofPath bool) {
+	r.groups, r.groupsOfPath = groups, ofPath
+	for i, name := range names[:min(len(names), len(groups))] {
+		if name != "" {
+			r.assign(model.SetVariable+strings.ToLower(name), groups[i])
+		}
+	}
+}
+
+func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool, err error) {
+	if matches, err := r.match(w.Pattern, r.Path.Match, true); !matches {
+		return false, err
+	}
+	if w.Status != 0 {
+		return true, r.give(value, w.Status, slices.Concat(w.Path, w.Query), nil)
+	}
+	to, err := expand(w.Path, value)
+	if err != nil {
+		return true, err
+	}
+	query, err := expand(w.Query, func(name string) string { return r.inQuery(name, value(name)) })
+	if err != nil {
+		return true, err
+	}
+	// nginx would keep "..", so the location would not be the one for the path that the backend reads.
+	if hasSteps(to) {
+		return true, ErrPath
+	}
+	r.setQuery(query)
+	r.Path, err = ParsePath(Escape("/" + strings.TrimPrefix(to, "/")))
+	r.Rewritten, r.moved = true, !w.Break
+	return w.Last || w.Break, err
+}
+
+// give answers the request. The texts are expanded now, because later steps could change their variables.
+func (r *runner) give(value Variables, status int, location, body model.Text) error {
+	query := slices.IndexFunc(location, func(p model.TextPart) bool { return strings.Contains(p.Literal, "?") })
+	if query < 0 {
+		query = len(location)
+	}
+	path, pathErr := expand(location[:query], func(name string) string { return r.inPath(name, value(name)) })
+	rest, restErr := expand(location[query:], func(name string) string { return r.inQuery(name, value(name)) })
+	text, textErr := expand(body, value)
+	r.answer = &model.Answer{Status: status, Body: model.Text{{Literal: text}}}
+	if len(location) > 0 {
+		r.answer.Location = model.Text{{Literal: path + rest}}
+	}
+	return cmp.Or(pathErr, restErr, textErr)
+}
+
+// ofPath reports whether a variable is a part of the path, and so has lost its escapes.
+func (r *runner) ofPath(name string) bool {
+	return name == "uri" || name == "document_uri" || len(name) == 1 && r.groupsOfPath
+}
+
+func (r *runner) inPath(name, value string) string {
+	if r.ofPath(name) {
+		return Escape(value)
+	}
+	return EscapeArgument(value, "")
+}
+
+func (r *runner) inQuery(name, value string) string {
+	if r.ofPath(name) {
+		return PathAsArgument(value, r.sent.Escaped)
+	}
+	return EscapeArgument(value, "")
+}
+
+// PathAsArgument escapes a part of a path for a query. nginx does so only if the path that was sent has an escape or a
+// plus, so "/a&b" gives two arguments and "/a%26b" gives one.
+func PathAsArgument(part, sent string) string {
+	if plain, err := url.PathUnescape(part); err == nil {
+		part = plain
+	}
+	if !strings.ContainsAny(sent, "%+") {
+		return EscapeArgument(part, "#")
+	}
+	return EscapeArgument(part, "\"#%&+;<>?\\^`{|}")
+}
+
+// EscapeArgument escapes some characters, besides spaces, control characters and those outside of ASCII.
+func EscapeArgument(text, special string) string {
+	var b strings.Builder
+	for _, c := range []byte(text) {
+		if c <= ' ' || c >= 0x7f || strings.IndexByte(special, c) >= 0 {
+			fmt.Fprintf(&b, "%%%02X", c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}

@@ -1,0 +1,280 @@
+package nginx
+
+import (
+	"errors"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/text/nginxconf"
+)
+
+var (
+	// tuning matches directives that clients and backends hardly notice, or that nginx ignores outside of a location.
+	tuning = regexp.MustCompile(`^(client_\w+|large_client_header_buffers|chunked_transfer_encoding|server_tokens|` +
+		`(proxy|grpc|fastcgi)_\w*(timeout|buffer\w*|size)|proxy_http_version|(proxy|grpc)_socket_keepalive|` +
+		`keepalive_\w+|send_timeout|lingering_\w+|reset_timedout_connection|sendfile\w*|aio|output_buffers|` +
+		`tcp_no(delay|push)|http2_\w+|\w+_hash_(max|bucket)_size|resolver(_timeout)?|etag|error_log|log_not_found|` +
+		`rewrite_log|uninitialized_variable_warn|ssl_(session_\w+|buffer_size)|proxy_ssl_session_reuse|` +
+		`(port|server_name)_in_redirect|log_format|lua_shared_dict)$`)
+	// visible matches directives that change requests or responses, but restrict nobody.
+	visible = regexp.MustCompile(`^(charset\w*|gzip\w*|gunzip|brotli\w*|sub_filter\w*|access_log|expires|` +
+		`limit_(req|conn|rate)\w*|proxy_(cache\w*|no_cache|force_ranges|ignore_\w+|cookie_\w+|redirect|pass_header|` +
+		`next_upstream\w*|intercept_errors|ssl_(server_)?name)|error_page|absolute_redirect|underscores_in_headers|` +
+		`ignore_invalid_headers|ssl_stapling\w*|(opentelemetry|opentracing)\w*|split_clients|upstream)$`)
+	// optional matches directives that restrict nobody while they are off.
+	optional = regexp.MustCompile(`^(auth_basic|auth_request|modsecurity|ssl_verify_client|proxy_pass_request_body)$`)
+
+	// connectionHeaders matches what belongs to a connection, and so to the proxy. It also has the mark against loops.
+	connectionHeaders = regexp.MustCompile(
+		`(?i)^(Content-Length|Transfer-Encoding|Te|Trailer|Expect|Keep-Alive|Proxy-Connection|X-Minato-.*)$`)
+	// ownHeaders matches headers for the backend that the proxy sets in any case.
+	ownHeaders = regexp.MustCompile(`(?i)^(Host|Upgrade|Connection|X-Real-IP|X-Scheme|X-Forwarded-\w+)$`)
+	controls   = regexp.MustCompile(`\s*[\x00-\x08\x0a-\x1f\x7f]\s*`)
+
+	// cookieCode matches the Lua code with which oauth2-proxy's manual passes on the second part of a large cookie.
+	cookieCode = regexp.MustCompile(`^(if ngx\.var\.\w+ ~= "" then ngx\.header\["Set-Cookie"\] = "[\w-]+=" \.\. ` +
+		`ngx\.var\.\w+ \.\. ngx\.var\.auth_cookie:match\("\(; \.\*\)"\) end ?)+$`)
+)
+
+func isOff(d nginxconf.Directive) bool { return slices.Equal(d.Args, []string{"off"}) }
+
+// tunes reports whether minato needs nothing in place of a directive.
+func tunes(d nginxconf.Directive) bool {
+	return tuning.MatchString(d.Name) || isOff(d) && (d.Name == "proxy_ssl_verify" || d.Name == "proxy_pass_request_body")
+}
+
+// lacking reports whether requests may be served without a directive, although somebody may notice.
+func lacking(d nginxconf.Directive) bool {
+	return visible.MatchString(d.Name) || isOff(d) && optional.MatchString(d.Name)
+}
+
+// passesCookie reports whether a directive does what minato does anyway: it passes all cookies of auth-url on.
+func passesCookie(d nginxconf.Directive) bool {
+	return d.Name == "access_by_lua_block" && cookieCode.MatchString(strings.Join(strings.Fields(d.Lua), " "))
+}
+
+// oneLine makes a text fit for a header. Long policies are often written in several lines.
+func oneLine(text string) string { return controls.ReplaceAllString(text, " ") }
+
+// setting compiles a directive that is neither a step nor a block.
+func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (err error) {
+	one := ""
+	if len(d.Args) == 1 {
+		one = d.Args[0]
+	}
+	switch name := d.Name; {
+	case name == "proxy_set_header", name == "grpc_set_header":
+		return c.backendHeader(d, at)
+	case at >= inAuth, at == inServerIf:
+		return errUnknown
+	case name == "add_header", name == "more_set_headers", name == "more_clear_headers":
+		headers, err := c.headers(d)
+		if s.Headers = append(s.Headers, headers...); err != nil { // a header of a response keeps nobody out
+			c.lacking = append(c.lacking, name+" ("+err.Error()+")")
+		}
+	case name == "more_set_input_headers", name == "more_clear_input_headers":
+		headers, err := c.headers(d)
+		s.Input = append(s.Input, headers...)
+		return err
+	case name == "proxy_hide_header" && headerName.MatchString(one):
+		s.Hidden = append(s.Hidden, one)
+	case name == "expires":
+		s.Expires, err = parseExpires(one)
+	case name == "default_type" && headerValue.MatchString(one):
+		s.Type = one
+	case name == "access_log" && one == "off":
+		s.Unlogged = true
+	case (name == "allow" || name == "deny") && at != inIf:
+		rule := model.AddressRule{Allow: name == "allow"}
+		if one != "all" {
+			if g := c.r.class; g != nil && len(g.Closed.Lists) > 0 {
+				return errors.New("the addresses of clients are not known, because of the key " + g.Closed.Lists[0])
+			}
+			ranges, err := ParseRanges(one)
+			if err != nil || len(ranges) > 1 {
+				return errArguments
+			}
+			rule.Range, c.listsAddresses = ranges[0], true
+		}
+		s.Addresses = append(s.Addresses, rule)
+	case at == inRule:
+		return c.pathSetting(name, one)
+	default:
+		return errUnknown
+	}
+	return err
+}
+
+// pathSetting compiles a directive that has an annotation too.
+func (c *compiler) pathSetting(name, value string) (err error) {
+	switch name {
+	case "proxy_connect_timeout", "grpc_connect_timeout":
+		c.connect, err = parseTime(value)
+	case "proxy_read_timeout", "grpc_read_timeout":
+		c.read, err = parseTime(value)
+	case "proxy_send_timeout", "grpc_send_timeout":
+		c.send, err = parseTime(value)
+	case "client_max_body_size":
+		sizes := reader{annotations: map[string]string{Prefix + name: value}, Settings: Settings{Read: map[string]bool{}}}
+		size := sizes.size(name)
+		if value == "" || len(sizes.Problems) > 0 {
+			return errArguments
+		}
+		c.maxBody = &size
+	case "proxy_request_buffering":
+		c.buffering = value
+	case "satisfy":
+		if c.satisfy = value; value != "any" && value != "all" || c.r.configMap != "" {
+			return errUnknown
+		}
+	default:
+		return errUnknown
+	}
+	return err
+}
+
+// backendHeader reads a header for the backend. The backend may trust it, so one that cannot be set closes its block.
+func (c *compiler) backendHeader(d nginxconf.Directive, at place) error {
+	if len(d.Args) != 2 || !headerName.MatchString(d.Args[0]) || oneLine(d.Args[1]) != d.Args[1] {
+		return errArguments
+	}
+	name := http.CanonicalHeaderKey(d.Args[0])
+	switch {
+	case name == "Connection", name == "Upgrade", at == inAuth && name == "Content-Length" && d.Args[1] == "":
+		return nil // the proxy sets them as they are needed
+	case connectionHeaders.MatchString(name), at == inAuth && name == "Host":
+		return errors.New("the proxy decides about the header " + name)
+	case at == inLocation: // it has no backend
+		return nil
+	case at == inIf || at == inServerIf || at == inAuthIf:
+		return errUnknown
+	case at == inHTTP, at == inServer && (c.r.class != nil || !ownHeaders.MatchString(name)):
+		c.needless = append(c.needless, d.Name+" (the paths of Ingresses do not inherit it)")
+		return nil
+	}
+	value, err := c.r.parse(d.Args[1])
+	if err != nil {
+		return err
+	}
+	if h := (model.Header{Name: name, Value: value}); d.Name == "grpc_set_header" {
+		c.grpcHeaders = append(c.grpcHeaders, h)
+	} else {
+		c.proxyHeaders = append(c.proxyHeaders, h)
+	}
+	return nil
+}
+
+// headers reads add_header, and the directives of the module headers-more.
+func (c *compiler) headers(d nginxconf.Directive) (all []model.Header, err error) {
+	input, clears := strings.Contains(d.Name, "_input_"), strings.Contains(d.Name, "_clear_")
+	add := func(h model.Header, value string) {
+		var failure error
+		h.Name = http.CanonicalHeaderKey(h.Name)
+		h.Value, failure = c.r.parse(oneLine(value))
+		ofProxy := connectionHeaders.MatchString(h.Name) || h.Name == "Connection" || h.Name == "Upgrade"
+		start, wildcard := strings.CutSuffix(h.Name, "*")
+		switch {
+		case failure != nil:
+			err = failure
+		case !headerName.MatchString(start) || wildcard && (value != "" || h.Add), input && (ofProxy || h.Name == "Host"):
+			err = errArguments
+		case !ofProxy:
+			all = append(all, h)
+		}
+	}
+	if d.Name == "add_header" {
+		always := len(d.Args) == 3 && d.Args[2] == "always"
+		if len(d.Args) != 2 && !always {
+			return nil, errArguments
+		}
+		add(model.Header{Name: d.Args[0], Add: true, Always: always}, d.Args[1])
+		return all, err
+	}
+	lines, only, err := headerOptions(d.Args)
+	if err != nil || input && only != nil {
+		return nil, errArguments
+	}
+	for _, line := range lines {
+		name, value, _ := strings.Cut(line, ":")
+		if clears {
+			value = ""
+		}
+		add(model.Header{Name: strings.TrimSpace(name), Only: only}, strings.TrimSpace(value))
+	}
+	return all, err
+}
+
+// headerOptions takes the options -s and -t out of the arguments. They count for all headers of the directive.
+func headerOptions(words []string) (lines []string, only *model.ResponseMatch, err error) {
+	var m model.ResponseMatch
+	for ; len(words) > 0; words = words[1:] {
+		switch option := words[0]; {
+		case !strings.HasPrefix(option, "-"):
+			lines = append(lines, option)
+			continue
+		case option == "-t" && len(words) > 1:
+			m.Types = append(m.Types, strings.Fields(strings.ToLower(words[1]))...)
+		case option == "-s" && len(words) > 1:
+			for text := range strings.FieldsSeq(words[1]) {
+				status, err := strconv.Atoi(text)
+				if err != nil {
+					return nil, nil, errArguments
+				}
+				m.Statuses = append(m.Statuses, status)
+			}
+		default:
+			return nil, nil, errArguments
+		}
+		only, words = &m, words[1:]
+	}
+	if len(lines) == 0 {
+		return nil, nil, errArguments
+	}
+	return lines, only, nil
+}
+
+func parseExpires(value string) (*model.Expires, error) {
+	switch value {
+	case "off":
+		return &model.Expires{Off: true}, nil
+	case "epoch":
+		return &model.Expires{Seconds: -1, Date: "Thu, 01 Jan 1970 00:00:01 GMT"}, nil
+	case "max":
+		return &model.Expires{Seconds: 315360000, Date: "Thu, 31 Dec 2037 23:55:55 GMT"}, nil
+	}
+	value, past := strings.CutPrefix(strings.TrimPrefix(value, "+"), "-")
+	d, err := parseTime(value)
+	if err != nil {
+		return nil, err
+	}
+	if past {
+		d = -d
+	}
+	return &model.Expires{Seconds: int(d / time.Second)}, nil
+}
+
+var timePart = regexp.MustCompile(`^(\d{1,9})(ms|[yMwdhms]|$) *`)
+
+// parseTime reads a time as nginx writes it, such as "1h 30m".
+func parseTime(text string) (sum time.Duration, err error) {
+	const day, longest = 24 * time.Hour, 100 * 365 * 24 * time.Hour
+	units := map[string]time.Duration{"y": 365 * day, "M": 30 * day, "w": 7 * day, "d": day, "h": time.Hour,
+		"m": time.Minute, "s": time.Second, "": time.Second, "ms": time.Millisecond}
+	for first := true; first || text != ""; first = false {
+		m := timePart.FindStringSubmatch(text)
+		if m == nil {
+			return 0, errArguments
+		}
+		n, _ := strconv.Atoi(m[1]) // it has at most nine digits
+		if time.Duration(n) > (longest-sum)/units[m[2]] {
+			return 0, errArguments
+		}
+		sum, text = sum+time.Duration(n)*units[m[2]], text[len(m[0]):]
+	}
+	return sum, nil
+}

@@ -1,0 +1,98 @@
+// Package pcre compiles the regular expressions that people write for nginx. It uses RE2, whose time is linear. Only
+// for what RE2 lacks, such as look-ahead and back references, it uses a matcher that backtracks, with a time limit.
+package pcre
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/dlclark/regexp2/v2"
+
+	"minato/internal/sys/guard"
+)
+
+const (
+	// MaxBacktracking is how many expressions that backtrack a host or a snippet may have. Their times add up.
+	MaxBacktracking = 32
+	maxLength       = 1000 // of an expression that backtracks
+	timeLimit       = 50 * time.Millisecond
+)
+
+var (
+	errSyntax = errors.New("it is not a regular expression that minato supports")
+	// ErrLimit means that nobody knows whether the text matches.
+	ErrLimit = errors.New("a regular expression takes too long")
+)
+
+// misread matches what means something else to regexp2 than to nginx: the subtraction of classes, and escapes such as
+// \K and \h, which it takes for plain letters.
+var misread = regexp.MustCompile(`-\[[^\]]*\]\]|\\[<>ceghijlmoquvyCEFGHIJKLMNOQRTUVXY]`)
+
+// Regexp is safe for concurrent use.
+type Regexp struct {
+	linear *regexp.Regexp
+	other  *regexp2.Regexp
+	names  []string
+}
+
+// Compile compiles an expression.
+func Compile(expression string) (*Regexp, error) {
+	if linear, err := regexp.Compile(expression); err == nil {
+		return &Regexp{linear: linear, names: linear.SubexpNames()}, nil
+	}
+	if len(expression) > maxLength || misread.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
+		return nil, errSyntax
+	}
+	var other *regexp2.Regexp
+	var err error
+	compile := func() { other, err = regexp2.Compile(expression, regexp2.RE2, regexp2.OptionMaintainCaptureOrder()) }
+	if guard.Run(compile) != nil || err != nil {
+		return nil, errSyntax
+	}
+	other.MatchTimeout = timeLimit
+	r := &Regexp{other: other, names: other.GetGroupNames()}
+	for i, name := range r.names {
+		if name != "" && name[0] <= '9' {
+			r.names[i] = ""
+		}
+	}
+	return r, nil
+}
+
+// Backtracks reports whether Groups may return ErrLimit.
+func (r *Regexp) Backtracks() bool { return r.other != nil }
+
+// Names returns the name of each group, which is empty if it has only a number.
+func (r *Regexp) Names() []string { return r.names }
+
+// Groups returns the first match in a text, and then its groups. It returns nil if there is no match.
+func (r *Regexp) Groups(text string) ([]string, error) {
+	if r.linear != nil {
+		return r.linear.FindStringSubmatch(text), nil
+	}
+	m, err := r.other.FindStringMatch(text)
+	if err != nil { // the limit is on the clock, so a process that was paused for a moment gets a second try
+		m, err = r.other.FindStringMatch(text)
+	}
+	if err != nil {
+		return nil, ErrLimit
+	}
+	if m == nil {
+		return nil, nil
+	}
+	var groups []string
+	for _, g := range m.Groups() {
+		start, length := g.ByteRange() // String would replace bytes that are not UTF-8
+		groups = append(groups, text[start:start+length])
+	}
+	return groups, nil
+}
+
+func (r *Regexp) String() string {
+	if r.linear != nil {
+		return r.linear.String()
+	}
+	return r.other.String()
+}
