@@ -26,6 +26,8 @@ type Controller struct {
 
 	TLS ControllerTLS
 
+	Snippets ControllerSnippets
+
 	Blocks []HeaderBlock
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string

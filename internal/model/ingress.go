@@ -71,7 +71,7 @@ type IngressClass struct {
 type ServerSettings struct {
 	ClientCertificates bool     // clients must show one
 	VerifiesBackends   bool     // the certificates of backends must be valid
-	Headers            []Header // for responses
+	Snippet            *Snippet // nil: none
 }
 
 // AliasedHost returns the host for which the aliases of the Ingress are other names. ingress-nginx gives them to all
@@ -112,7 +112,7 @@ func (i *Ingress) Older(o *Ingress) bool {
 // Restricts reports whether the Ingress asks to keep some requests out, with or without success.
 func (i *Ingress) Restricts() bool {
 	return i.Protection.Wanted() || i.Policy.Restricts() || i.Policy.TLS.ChecksClients() ||
-		i.Policy.Answer != nil && i.Policy.Answer.Status >= 400
+		i.Policy.Snippet.Refuses() || i.Policy.Answer != nil && i.Policy.Answer.Status >= 400
 }
 
 // HTTPSRedirect says when a request over plain HTTP is redirected to HTTPS.

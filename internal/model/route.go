@@ -33,6 +33,7 @@ type RoutePolicy struct {
 	RequestHeaders  []Header
 	ResponseHeaders []Header
 	Mirrors         []Mirror
+	Snippet         *Snippet // the directives of snippets that have no field here; nil: none
 
 	// DefaultBackend answers errors with one of the statuses in Errors, and all requests while no backend is ready.
 	DefaultBackend IngressBackend
@@ -137,9 +138,10 @@ type ExternalAuth struct {
 // Header is a header that is set in place of one of the same name.
 type Header struct {
 	Name   string
-	Value  Text // empty: the header is removed
-	Add    bool // it leaves others of its name, and is added only to successful answers
-	Always bool // it is added to all answers
+	Value  Text           // empty: the header is removed
+	Add    bool           // it leaves others of its name, and is added only to successful answers
+	Always bool           // it is added to all answers
+	Only   *ResponseMatch // nil: for all responses
 }
 
 // Mirror is a server that gets copies of requests. Its answers are thrown away.

@@ -46,13 +46,14 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	}
 	e.Host = h.Name
 	e.Others = append(e.Others, p.ingresses.Refused(h)...)
-	found := table.Result{Rule: h.Passthrough}
+	found, q := table.Result{Rule: h.Passthrough}, &question{host: host, path: path, https: https}
+	defer e.addSnippets(q)
 	if !passed {
-		found = p.table.Lookup(table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}, table.PlainRequest)
+		found = p.table.Lookup(table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}, q.value)
 	}
 	e.Rule = found.Rule
 	for _, r := range h.AllRules() {
-		if r != e.Rule {
+		if r != usedRule(e.Rule) {
 			e.Others = append(e.Others, fmt.Sprintf("%s: %s", r, whyNot(r, e.Rule, parsed.Match)))
 		}
 	}
@@ -168,6 +169,8 @@ func whyNot(r, used *table.Rule, path string) string {
 		return "the backend ends TLS, so the proxy cannot read the path"
 	case r.Passthrough:
 		return "only for HTTPS"
+	case used == nil && matches, used != nil && used.Run != nil && (used.Run.From == nil || used.Run.Rewritten):
+		return "a snippet decides about this request"
 	case r.Default:
 		return "a path matches"
 	case matches && !r.Matches(path, table.PlainRequest):

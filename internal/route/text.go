@@ -79,7 +79,7 @@ func Attributes(host *table.Host, r *table.Rule) []string {
 		all = append(all, "http=served")
 	}
 	all = append(all, host.Security.Attributes()...)
-	all = append(all, r.Policy.Attributes()...)
+	all = append(append(all, r.Policy.Attributes()...), snippetAttributes(r)...)
 	for _, b := range otherShares(r) {
 		all = append(all, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, r.TotalWeight(), b, b.Source))
 	}

@@ -137,7 +137,8 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 		w.addf("%s", p)
 	}
 	out.Hints = n.Hints
-	out.Server, out.Overrides = serverSettings(out.Name.Namespace, all), overrides(all)
+	out.Server, out.Overrides = serverSettings(all), overrides(all)
+	out.Server.Snippet = n.Server
 	n.Read[enableGlobalAuth] = out.Overrides.NoGlobalAuth
 	var unsupported []string
 	useless := ignoredByNginx(all, n.Read, class)
@@ -164,11 +165,7 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 const enableGlobalAuth = nginx.Prefix + "enable-global-auth"
 
 // serverSettings reads the annotations that count for all Ingresses of a host.
-func serverSettings(namespace string, all map[string]string) (s model.ServerSettings) {
-	const snippet = nginx.Prefix + "server-snippet"
-	if text := all[snippet]; text != "" {
-		s.Headers = nginx.Read(namespace, map[string]string{snippet: text}).Policy.ResponseHeaders
-	}
+func serverSettings(all map[string]string) (s model.ServerSettings) {
 	s.ClientCertificates = all[nginx.Prefix+"auth-tls-secret"] != ""
 	s.VerifiesBackends = all[nginx.Prefix+"proxy-ssl-secret"] != "" &&
 		strings.EqualFold(strings.TrimSpace(all[nginx.Prefix+"proxy-ssl-verify"]), "on")

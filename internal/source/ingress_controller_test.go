@@ -126,9 +126,14 @@ func TestTheConfigMapOfIngressNginxProtects(t *testing.T) {
 		{keys{"enable-modsecurity": "true"}, nil, "closed enable-modsecurity"},
 		{keys{"enable-modsecurity": "true"}, keys{"enable-modsecurity": "false"}, ""},
 		{keys{"enable-modsecurity": "false", "use-gzip": "true"}, nil, ""},
-		{keys{"server-snippet": "location /metrics { return 403; }"}, nil, "closed server-snippet"},
-		{keys{"location-snippet": "deny 192.0.2.1;"}, nil, "closed location-snippet"},
-		{keys{"http-snippet": "deny 192.0.2.1;"}, nil, "closed http-snippet"},
+		{keys{"server-snippet": "auth_request /check;"}, nil, "closed server-snippet"},
+		{keys{"location-snippet": "auth_request /check;"}, nil, "closed location-snippet"},
+		{keys{"location-snippet": "deny 192.0.2.1;"}, nil, "deny=192.0.2.1/32"},
+		{keys{"whitelist-source-range": office}, keys{"configuration-snippet": "allow " + other + "; deny all;"},
+			"allow=" + office},
+		{keys{"denylist-source-range": office}, keys{"configuration-snippet": "deny " + other + ";"},
+			"deny=" + office + "," + other},
+		{keys{"http-snippet": "auth_request /check;"}, nil, "closed http-snippet"},
 		{keys{"http-snippet": "map $a $b {\n default 0;\n}\nlimit_req_zone $b zone=z:1m rate=1r/s;"}, nil, ""},
 	} {
 		takeover{annotations: c.annotations, maps: []*corev1.ConfigMap{controllerMap(standardMap, "", c.data)}}.

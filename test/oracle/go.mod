@@ -239,10 +239,12 @@ require (
 tool honnef.co/go/tools/cmd/staticcheck
 
 require (
+	github.com/dlclark/regexp2/v2 v2.13.3 // indirect
 	github.com/go-logr/logr v1.4.3
 	github.com/google/cadvisor v0.56.2
 	github.com/lithammer/dedent v1.1.0
 	github.com/stretchr/testify v1.11.1
+	github.com/tufanbarisyildirim/gonginx v0.0.0-20260220081509-8e17ce617db3 // indirect
 	golang.org/x/time v0.15.0
 	minato v0.0.0
 	sigs.k8s.io/knftables v0.0.21

@@ -96,7 +96,7 @@ func TestVerdictsAboutProtection(t *testing.T) {
 		{objects: all{site, mutual}, policy: model.IngressPolicy{ShareHosts: true}, want: Closed,
 			says: "of Ingress team/mutual"},
 		{objects: all{onSite("shop", "site", "/", "allowlist-source-range", "")}, want: Closed, says: "it has no address"},
-		{objects: all{onSite("shop", "site", "/a(?!b)", "use-regex", "true", "configuration-snippet", "return 403;")},
+		{objects: all{onSite("shop", "site", `/a\Kb`, "use-regex", "true", "configuration-snippet", "return 403;")},
 			want: Closed, says: "an expression that minato does not support"},
 		{objects: all{onSite("shop", "site", "/api", "allowlist-source-range", office),
 			onSite("shop", "all", "/(.*)", "rewrite-target", "/$1")}, want: Works, says: `hides the protected path "/api"`},

@@ -32,6 +32,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 	answerPreflight, // cors.go
 	giveAnswer,      // answer.go
 	redirectToHTTPS, // answer.go
+	changeInput,     // snippet.go
 	limitRequests,   // limit.go
 	checkAccess,     // access.go
 	limitBody,       // body.go

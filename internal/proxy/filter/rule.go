@@ -27,6 +27,9 @@ func findRule(x *exchange) bool {
 	if found.Security != nil && x.checkConnection(q, found.Security) {
 		return true
 	}
+	if found.Snippets != nil {
+		found = x.runSnippetsAgain(q, found)
+	}
 	if x.rule = found.Rule; x.rule == nil {
 		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
 		return x.refuse(http.StatusNotFound, noRule)

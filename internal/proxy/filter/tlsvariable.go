@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/route/table"
 )
 
 // tlsValue returns the value of the variable $ssl_NAME, as nginx defines it. All are empty without TLS.
@@ -24,7 +25,7 @@ func (x *exchange) tlsValue(name string) string {
 	case name == "cipher":
 		return suiteName(s.Suite)
 	case name == "server_name": // a client can write any bytes there, such as the end of a header
-		return escapeArgument(x.in.Conn.ServerName, "")
+		return table.EscapeArgument(x.in.Conn.ServerName, "")
 	case name == "session_reused" && s.Resumed:
 		return "r"
 	case name == "session_reused":

@@ -15,6 +15,7 @@
 //	order.go        the order in which rules are tried
 //	server.go       the annotations that count for all Ingresses of a host
 //	fallback.go     the default backend of a class
+//	snippet.go      the snippets of a host and of a class
 //	alias.go        the other names of a host
 //	canary.go       lets an Ingress share the requests of another one
 //	owner.go        the namespace that has a host

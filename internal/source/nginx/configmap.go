@@ -29,6 +29,7 @@ type Global struct {
 	// Foreign says that the class may have belonged to another program than ingress-nginx.
 	Foreign bool
 
+	snippets  classSnippets
 	data      map[string]string // of the ConfigMap
 	named     NamedMaps         // only while it is read
 	inherited map[string]string // values for the annotations that an Ingress lacks
@@ -128,6 +129,7 @@ func (g *Global) readKeys(keys *reader) {
 	g.readAccessLog(keys)
 	g.readTLS(keys)
 	g.readEdge(keys)
+	g.readSnippets(keys)
 	g.readHeaders(keys)
 	g.RateStatus, g.ConnectionsStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")
 }
@@ -218,10 +220,7 @@ func (g *Global) protect(key, value string) bool {
 	case "enable-modsecurity":
 		g.Closed.ModSecurity = []string{key + " (minato has no ModSecurity)"}
 	case "http-snippet", "server-snippet", "location-snippet":
-		if Harmless(definition.ReplaceAllString(value, "")) {
-			return false
-		}
-		*closed = append(*closed, key+" (its directives may keep requests out)")
+		return !Harmless(value) // see readSnippets
 	default:
 		return false
 	}
@@ -230,9 +229,6 @@ func (g *Global) protect(key, value string) bool {
 	}
 	return true
 }
-
-// definition matches directives that only define a variable or a format, for other directives to use.
-var definition = regexp.MustCompile(`(?m)^\s*(?:(?:map|geo|split_clients)\s[^;{}#]*\{[^{}]*\}|log_format\s[^;#]*;)`)
 
 // block reads values of a header that are refused. They are keys of a map of nginx: "~" begins a regular expression,
 // "~*" one that ignores case, and other keys are whole values in any case.

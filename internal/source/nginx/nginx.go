@@ -11,7 +11,7 @@
 //	access.go     who may send requests, and how many
 //	ranges.go     lists of addresses
 //	users.go      files of passwords (descrypt.go)
-//	snippet.go    the few directives of snippets that are understood
+//	snippet.go    snippets: their blocks (compile.go), steps (steps.go) and settings (directives.go)
 //	configmap.go  the keys of its ConfigMap that protect all Ingresses
 //	text.go       text with variables
 package nginx
@@ -38,8 +38,9 @@ type Settings struct {
 	WWW     bool     // requests for the host with "www." are redirected to the one without it, or the reverse
 	// Passthrough says that the backend ends TLS. In ingress-nginx, this needs the flag --enable-ssl-passthrough.
 	Passthrough bool
-	Closed      []string // annotations for protection that cannot be given, each with the reason
-	ClosesHosts bool     // some of Closed are for all paths of the hosts
+	Closed      []string       // annotations for protection that cannot be given, each with the reason
+	ClosesHosts bool           // some of Closed are for all paths of the hosts
+	Server      *model.Snippet // the server-snippet; nil: none
 	// HeaderMap is a ConfigMap with more headers for responses; the zero value if there is none.
 	HeaderMap model.ObjectName
 	Problems  []string        // worded for the owner of the Ingress
@@ -94,7 +95,8 @@ type reader struct {
 	configMap     string  // its name, if the annotations are the keys of a ConfigMap
 	namespace     string
 	annotations   map[string]string
-	authVariables map[string]string // see readAuthVariables
+	authVariables map[string]string   // see readAuthVariables
+	authSteps     []model.SnippetStep // see authSnippet
 }
 
 // text returns a value without the spaces around it; empty if the annotation is not set.

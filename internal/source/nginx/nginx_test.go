@@ -325,11 +325,11 @@ func TestSnippets(t *testing.T) {
 		{snippet: "return https://example.com;", want: "302 https://example.com"},
 		{snippet: "return 200 'ok';", want: "200 ok"},
 		{snippet: "proxy_read_timeout 5s;"}, {snippet: `proxy_force_ranges "on";`},
-		{snippet: "deny all;", closed: true},
-		{snippet: "if ($http_x = '') {\n  return 403;\n}", closed: true},
-		{snippet: "add_header X '#'; deny all;", want: "X=#", closed: true},
+		{snippet: "auth_jwt on;", closed: true},
+		{snippet: "if (-f /etc/passwd) {\n  return 403;\n}", closed: true},
+		{snippet: "add_header X '#'; auth_jwt on;", want: "X=#", closed: true},
 		{snippet: "add_header X a", closed: true}, // the end is missing
-		{snippet: "add_header X 'a' b'; deny all;", closed: true},
+		{snippet: "add_header X 'a' b'; auth_jwt on;", closed: true},
 		{snippet: "RETURN 403;", closed: true},
 		{snippet: "return 403 a b;", closed: true},
 		{snippet: "proxy_set_header X-User '';", want: "to the backend: X-User="},
@@ -340,12 +340,12 @@ func TestSnippets(t *testing.T) {
 			want: "to the backend: To=${service_name}.${namespace}:${service_port}"},
 		{snippet: "auth_request_set $token $upstream_http_authorization;\nproxy_set_header Authorization $token;",
 			want: "to the backend: Authorization=${upstream_http_authorization}"},
-		{snippet: "auth_request_set $token $upstream_cookie_token;", closed: true},
+		{snippet: "auth_request_set $token $upstream_addr;", closed: true},
 		{snippet: "if ($request_uri ~* \\.(css|js)$) {\n  expires 30d;\n}\nadd_header X-A b;", want: "X-A=b"},
 		{snippet: "proxy_set_header X-User;", closed: true},
 		{snippet: "proxy_set_header Transfer-Encoding chunked;", closed: true},
 		{snippet: "proxy_set_header X-Minato-Passes '';", closed: true},
-		{snippet: `add_header X a\nb;`, closed: true},
+		{snippet: `add_header X a\nb;`, want: "X=a b"}, {snippet: `proxy_set_header X a\nb;`, closed: true},
 	} {
 		s := Read("default", map[string]string{Prefix + "configuration-snippet": c.snippet})
 		var got []string
