@@ -1,12 +1,18 @@
 package client
 
 import (
+	"cmp"
+	"errors"
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"minato/internal/inspect/remote"
 	"minato/internal/model"
-	"minato/internal/sys/controlsocket"
 )
+
+// exitLossy is the exit code of `migrate ingress --strict` if anything differs or is closed.
+const exitLossy = 3
 
 func migrateCommand(o *Options) *cobra.Command {
 	c := &cobra.Command{Use: "migrate", Short: "Check what minato would do in another cluster, and move it to minato"}
@@ -14,32 +20,78 @@ func migrateCommand(o *Options) *cobra.Command {
 	return c
 }
 
+type migrateIngressFlags struct {
+	output, namespace string
+	target            Target
+	files             []string
+	policy            model.IngressPolicy
+	values, strict    bool
+}
+
 func migrateIngressCommand(o *Options) *cobra.Command {
-	var output string
-	var target Target
-	var policy model.IngressPolicy
+	var f migrateIngressFlags
 	c := &cobra.Command{
 		Use:   "ingress",
-		Short: "List the Ingresses of any cluster, and how minato would serve them",
-		Long: "For each Ingress, it says whether everything will work, what will be different from ingress-nginx, and which\n" +
-			"requests minato would refuse because it cannot protect them. It only reads, and minato need not run there.",
-		Example: "  minato migrate ingress --context production",
-		Args:    cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			m, err := remote.MigrateIngresses(c.Context(), target.Kubeconfig, target.Context, policy)
-			if err != nil {
-				return err
-			}
-			if output == controlsocket.Text {
-				return m.WriteText(c.OutOrStdout())
-			}
-			return controlsocket.Encode(c.OutOrStdout(), output, m)
-		},
+		Short: "Check an installation of ingress-nginx, and print the settings with which minato takes it over",
+		Long: "It reads each ingress-nginx with its flags, ConfigMaps and Services. For each Ingress, it says whether " +
+			"everything\nwill work, what will be different, and which requests minato would refuse because it cannot " +
+			"protect them.\nIt only reads, and minato need not run there. With -f, it reads manifests, and needs no " +
+			"cluster.\nExit code 0: the check has run; 1: it failed, or a manifest has an error; 3: with --strict, something " +
+			"differs or is closed.",
+		Example: "  minato migrate ingress --context production\n" +
+			"  minato migrate ingress --context production --values > values.yaml\n" +
+			"  helm template ingress-nginx ./chart | minato migrate ingress --strict -f - -f apps/",
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error { return f.run(c) },
 	}
-	c.Flags().BoolVar(&policy.ShareHosts, "share-hosts", false, "check for a minato that runs with --share-hosts")
-	c.Flags().Var(&value{"stringSlice", "", policy.AddTakeOverConfigMaps}, "take-over-configmap",
+	c.Flags().StringArrayVarP(&f.files, "filename", "f", nil,
+		"read the manifests of this `file` or folder instead of a cluster; - is stdin; may be repeated")
+	c.Flags().StringVarP(&f.namespace, "namespace", "n", "",
+		`with -f, namespace of the objects that have none (default: "default")`)
+	c.Flags().BoolVar(&f.values, "values", false, "print only the values for minato's chart")
+	c.Flags().BoolVar(&f.strict, "strict", false, "end with exit code 3 if anything differs or is closed")
+	c.Flags().BoolVar(&f.policy.ShareHosts, "share-hosts", false,
+		"let namespaces share hosts in all classes (default: in those where they do today)")
+	c.Flags().Var(&value{"stringSlice", "", f.policy.AddTakeOverConfigMaps}, "take-over-configmap",
 		"ConfigMap of ingress-nginx, as [CLASS=]NAMESPACE/NAME or none (default: look for it)")
-	o.TargetFlags(c, &target, "check")
-	outputFlag(c, &output)
+	o.TargetFlags(c, &f.target, "check")
+	outputFlag(c, &f.output)
 	return c
+}
+
+func (f *migrateIngressFlags) read(c *cobra.Command) (remote.Migration, error) {
+	var misuse string
+	switch {
+	case f.values && c.Flags().Changed("output"):
+		misuse = "--values prints YAML, so it takes no -o; the output of -o json has the values too"
+	case len(f.files) > 0 && f.target.Kubeconfig+f.target.Context != "":
+		misuse = "-f reads no cluster, so it takes neither --kubeconfig nor --context"
+	case len(f.files) > 0:
+		return remote.MigrateFiles(c.Context(), f.files, c.InOrStdin(), f.namespace, f.policy)
+	case f.namespace != "":
+		misuse = "-n needs -f; in a cluster, the Ingresses of all namespaces are checked"
+	default:
+		return remote.MigrateIngresses(c.Context(), f.target.Kubeconfig, f.target.Context, f.policy)
+	}
+	return remote.Migration{}, UsageError(errors.New(misuse))
+}
+
+func (f *migrateIngressFlags) run(c *cobra.Command) error {
+	m, err := f.read(c)
+	if err != nil {
+		return err
+	}
+	// An object with an error is missing from the results, so the error decides the exit code.
+	if len(m.Errors) > 0 {
+		err = errors.New("the manifests have errors:\n  " + strings.Join(m.Errors, "\n  "))
+	} else if f.strict && !m.Lossless() {
+		err = &ExitError{exitLossy, errors.New("something differs from ingress-nginx, or is closed")}
+	}
+	switch {
+	case !f.values:
+		return cmp.Or(printAnswer(c.OutOrStdout(), f.output, m, 0), err)
+	case err != nil: // so that no script installs them
+		return err
+	}
+	return m.WriteValues(c.OutOrStdout())
 }

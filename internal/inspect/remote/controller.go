@@ -2,93 +2,163 @@ package remote
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/source/installation"
 )
 
-// standardService is that of ingress-nginx's own manifests. Its ConfigMap has the same name.
-var standardService = model.ServiceName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"}
-
-// forwardingFlags replace the keys by which ingress-nginx learns the address of a client from a proxy in front.
-var forwardingFlags = map[string]string{
-	"use-forwarded-headers": "--trusted-proxies", "enable-real-ip": "--trusted-proxies",
-	"use-proxy-protocol": "--proxy-protocol",
+// ControllerCheck is the result for one installation of ingress-nginx.
+type ControllerCheck struct {
+	Name        string         `json:"name"`               // its key in ingress.classes of the values
+	Workload    string         `json:"workload,omitempty"` // empty if none was found, and its defaults are assumed
+	Classes     []string       `json:"classes"`
+	ConfigMap   string         `json:"configMap,omitempty"`
+	Services    []ServiceCheck `json:"services,omitempty"`
+	Differences []string       `json:"differences,omitempty"` // for all of its Ingresses
+	Hints       []string       `json:"hints,omitempty"`       // they change nothing for requests
+	Keep        []string       `json:"keep,omitempty"`        // objects that must stay when ingress-nginx is removed
 }
 
-// controllerNotes says which ConfigMap each class has, and what becomes of its keys.
-func controllerNotes(s *model.Snapshot) (notes []string) {
-	byClass := map[string]*model.Controller{}
-	for i := range s.Ingresses() {
-		byClass[i.Class] = i.Controller
-	}
-	if len(byClass) > 1 {
-		notes = append(notes, "minato serves all its classes at the same addresses; if only an internal address protects "+
-			"a class, give its Ingresses a list of allowed addresses before you take it over")
-	}
-	for _, class := range slices.Sorted(maps.Keys(byClass)) {
-		c := byClass[class]
-		if c == nil || c.ConfigMap == (model.ObjectName{}) {
-			notes = append(notes, fmt.Sprintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, "+
-				"name it with --take-over-configmap, here and when you start minato", class))
-			continue
-		}
-		notes = append(notes, fmt.Sprintf("class %q has ConfigMap %s", class, c.ConfigMap))
-		if len(c.Protecting) > 0 {
-			notes = append(notes, fmt.Sprintf("keep ConfigMap %s when you remove ingress-nginx, because these keys protect "+
-				"Ingresses: %s", c.ConfigMap, strings.Join(c.Protecting, ", ")))
-		}
-		for _, key := range c.Forwarding {
-			notes = append(notes, fmt.Sprintf("%s of ConfigMap %s has no effect; start minato with %s, and the addresses of "+
-				"the proxies in front", key, c.ConfigMap, forwardingFlags[key]))
-		}
-		if len(c.Ignored) > 0 {
-			notes = append(notes, fmt.Sprintf("these keys of ConfigMap %s have no effect: %s", c.ConfigMap,
-				strings.Join(c.Ignored, ", ")))
-		}
-	}
-	return notes
+// ServiceCheck is a Service in front of ingress-nginx.
+type ServiceCheck struct {
+	Service   string   `json:"service"` // "namespace/name"
+	Type      string   `json:"type"`
+	Addresses []string `json:"addresses,omitempty"`
 }
 
-// missedConfigMaps reports the ConfigMaps of running controllers that protect Ingresses, and that no class would get.
-func missedConfigMaps(s *model.Snapshot, running []*model.Controller) (problems []string) {
-	found := map[model.ObjectName]bool{}
-	for i := range s.Ingresses() {
-		if i.Controller != nil {
-			found[i.Controller.ConfigMap] = true
-		}
-	}
-	for _, c := range running {
-		if !found[c.ConfigMap] && len(c.Protecting) > 0 {
-			problems = append(problems, fmt.Sprintf("a pod of ingress-nginx takes protection (%s) from a ConfigMap that minato "+
-				"would not use; if it serves this class, add --take-over-configmap CLASS=%s, here and when you start minato",
-				strings.Join(c.Protecting, ", "), c.ConfigMap))
-		}
-	}
-	return problems
+func (c *ControllerCheck) differf(format string, v ...any) {
+	c.Differences = append(c.Differences, fmt.Sprintf(format, v...))
 }
 
-// controllerProblems lists the protection of an Ingress that depends on more than its class being taken over.
-func controllerProblems(s *model.Snapshot, i *model.Ingress) (problems []string) {
-	front := standardService
-	if c := i.Controller; c != nil && c.ConfigMap != (model.ObjectName{}) {
-		front = c.ConfigMap
-		a := i.Policy.Access
-		if len(c.Forwarding) > 0 && (i.Policy.Limits != nil || a != nil && len(a.Allow)+len(a.Deny) > 0) {
-			key := c.Forwarding[0]
-			problems = append(problems, fmt.Sprintf("its lists of addresses and its limits see the proxy in front and not the "+
-				"client, because %s of ConfigMap %s has no effect; start minato with %s", key, c.ConfigMap,
-				forwardingFlags[key]))
+func (c *ControllerCheck) hintf(format string, v ...any) {
+	c.Hints = append(c.Hints, fmt.Sprintf(format, v...))
+}
+
+// check compares a successor with its controller. name is its key in the values.
+func (s *successor) check(name string) ControllerCheck {
+	c, settings := ControllerCheck{Name: name, Workload: s.Workload, Classes: s.Classes}, s.settings()
+	if settings.ConfigMap != (model.ObjectName{}) {
+		c.ConfigMap = settings.ConfigMap.String()
+	}
+	if s.unread != "" {
+		c.differf("its ConfigMap may change or protect all Ingresses, but it was not read: %s", s.unread)
+	} else if s.config.ConfigMap == "" {
+		c.hintf("class %q has no known ConfigMap of ingress-nginx; if its controller has one, name it with "+
+			"--take-over-configmap", s.mainClass())
+	}
+	for _, part := range s.unknown {
+		c.differf("the values and the results do not consider %s", part)
+	}
+	for _, problem := range settings.Problems {
+		switch {
+		case strings.HasPrefix(problem, "its hosts answer at the same address"): // as they do today
+		case slices.Contains(settings.Hints, problem) || failsAlike.MatchString(problem):
+			c.hintf("%s", problem)
+		default:
+			c.differf("%s", problem)
 		}
 	}
-	if svc := s.Service(front); svc != nil && len(svc.SourceRanges) > 0 {
-		own := s.Service(model.IngressService)
-		if own == nil || len(own.SourceRanges) == 0 || !model.Covers(svc.SourceRanges, own.SourceRanges) {
-			problems = append(problems, fmt.Sprintf("loadBalancerSourceRanges of Service %s do not protect minato; give "+
-				"Service kube-system/minato-ingress the same ones", front))
+	if len(settings.Ignored) > 0 {
+		c.hintf("these keys only tune nginx, or are unknown to it, and have no effect: %s",
+			strings.Join(settings.Ignored, ", "))
+	}
+	for _, f := range s.Flags {
+		if strings.Contains(f.Value, "$(") && (f.Name == "configmap" || slices.Contains(s.config.Flags,
+			"--"+f.Name+"="+f.Value)) {
+			c.differf("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
 		}
 	}
-	return problems
+	s.checkServices(&c)
+	s.checkNodes(&c)
+	c.Keep = s.toKeep()
+	return c
+}
+
+func (s *successor) checkServices(c *ControllerCheck) {
+	for n, old := range s.Services {
+		c.Services = append(c.Services, ServiceCheck{old.Name.String(), old.Type, old.Addresses})
+		if n > 0 {
+			c.hintf("the values make no Service like %s; `minato migrate cluster --switch ingress` leads it to minato too",
+				old.Name)
+		} else if len(old.Exclusive) > 0 {
+			c.hintf("the values lack these annotations of Service %s, which keeps its address and its names: %s", old.Name,
+				strings.Join(old.Exclusive, ", "))
+		}
+		if odd := s.oddPorts(old.Ports); n == 0 && odd != "" {
+			c.hintf("only Service %s has these ports, and not the one of the values: %s", old.Name, odd)
+		}
+	}
+	for _, stream := range s.settings().Streams {
+		if !s.exposes(stream) {
+			c.hintf("the values lack port %d/%s for Service %s, because no Service or host port of ingress-nginx has it",
+				stream.Port, stream.Protocol, stream.Service)
+		}
+	}
+}
+
+// oddPorts lists the ports that lead to HTTP, HTTPS or a stream, but have another number than in minato's chart.
+func (s *successor) oddPorts(ports []installation.Port) string {
+	usual := map[int32]int32{s.HTTPPort: 80, s.HTTPSPort: 443}
+	for _, stream := range s.settings().Streams {
+		usual[int32(stream.Port)] = int32(stream.Port)
+	}
+	var odd []string
+	for _, p := range ports {
+		if number, served := usual[p.Target]; served && p.Number != number {
+			odd = append(odd, fmt.Sprintf("%d for %d", p.Number, number))
+		}
+	}
+	return strings.Join(odd, ", ")
+}
+
+// checkNodes compares the placement of the pods. Only with host ports does it matter for requests.
+func (s *successor) checkNodes(c *ControllerCheck) {
+	report := c.hintf
+	if s.usesHostPorts() {
+		report = c.differf
+		c.hintf(`minato's pods can start only on nodes where ingress-nginx has left the host ports; see "Host ports" in ` +
+			"docs/migrate.md")
+	}
+	ports := s.HostPorts
+	if s.HostNetwork {
+		ports = []installation.Port{{Number: s.HTTPPort, Target: s.HTTPPort}, {Number: s.HTTPSPort, Target: s.HTTPSPort}}
+	}
+	if odd := s.oddPorts(ports); odd != "" {
+		c.differf("the chart has no other host ports than the usual ones, but ingress-nginx has %s", odd)
+	}
+	if s.NodeAffinity {
+		report("the chart has no node affinity; label the nodes of ingress-nginx, and add that label to nodeSelector")
+	}
+	if s.EveryNode {
+		c.hintf("minato's pods are a Deployment; keep replicas at the number of nodes that need one")
+	}
+}
+
+// toKeep names the objects that minato needs, and that `helm uninstall` of ingress-nginx may delete.
+func (s *successor) toKeep() (all []string) {
+	c := s.settings()
+	keep := func(kind string, name model.ObjectName, why string) {
+		if text := fmt.Sprint(kind, " ", name, why); name != (model.ObjectName{}) && !slices.Contains(all, text) {
+			all = append(all, text)
+		}
+	}
+	protects := ""
+	if len(c.Protecting) > 0 {
+		protects = ", whose keys protect Ingresses: " + strings.Join(c.Protecting, ", ")
+	}
+	keep("ConfigMap", c.ConfigMap, protects)
+	for _, name := range c.Maps {
+		keep("ConfigMap", name, "")
+	}
+	for _, class := range s.IngressClasses {
+		all = append(all, "IngressClass "+class)
+	}
+	keep("Secret", c.Flags.DefaultCertificate, ", the default certificate")
+	keep("Service", c.Flags.DefaultBackend, " with its pods, the default backend")
+	for _, old := range s.Services {
+		keep("Service", old.Name, ", if its address moves to minato")
+	}
+	return all
 }

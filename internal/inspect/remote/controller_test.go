@@ -78,21 +78,26 @@ func TestVerdictsAboutProtection(t *testing.T) {
 		{objects: all{site, config("whitelist-source-range", office)}, want: Works,
 			says: "keys protect Ingresses: whitelist-source-range"},
 		{objects: all{site, config("enable-modsecurity", "true")}, want: Closed, says: "enable-modsecurity"},
-		{objects: all{site, config("worker-processes", "2")}, want: Works, says: "have no effect: worker-processes"},
-		{objects: all{site, config("use-forwarded-headers", "true")}, want: Works, says: "use-forwarded-headers of"},
-		{objects: all{onSite("shop", "site", "/", "allowlist-source-range", office), config("use-forwarded-headers", "true")},
-			want: Differs, says: "start minato with --trusted-proxies"},
-		{objects: unusual, want: Differs, says: "--take-over-configmap CLASS=edge/settings"},
-		{objects: append(all{config("use-gzip", "true")}, unusual...), want: Differs, says: "CLASS=edge/settings"},
+		{objects: all{site, config("use-geoip2", "true")}, want: Works, says: "differs  key use-geoip2 of"},
+		{objects: all{site, config("worker-processes", "4")}, want: Works, says: "have no effect: worker-processes"},
+		{objects: all{onSite("shop", "site", "/", "allowlist-source-range", office),
+			config("use-forwarded-headers", "true")}, want: Works, says: "any client can pass its lists"},
+		{objects: unusual, want: Works, says: "take-over-configmap: edge/settings"},
+		{objects: append(all{config("use-gzip", "true")}, unusual...), want: Works, says: "configmap=nginx=edge/settings"},
 		{objects: all{classless}, want: Differs, says: "set spec.ingressClassName"},
-		{objects: all{site, internal}, want: Works, says: "all its classes at the same addresses"},
-		{objects: all{both, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}}}, want: Differs,
-			says: `ingress-nginx follows spec.ingressClassName "nginx"`},
-		{objects: unusual, policy: model.IngressPolicy{TakeOverConfigMap: "edge/settings"}, want: Works, says: "block-cidrs"},
+		{objects: all{site, internal}, want: Works, says: "take-over-class: internal\n"},
+		{objects: all{both, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}}}, want: Works,
+			says: "take-over-class: nginx,public\n"},
+		{objects: unusual[:2], policy: model.IngressPolicy{TakeOverConfigMap: "edge/settings"}, want: Works,
+			says: "block-cidrs"},
+		{objects: all{site}, policy: model.IngressPolicy{TakeOverConfigMap: "edge/gone"}, want: Closed,
+			says: "there is no ConfigMap edge/gone"},
 		{objects: all{site, &corev1.Service{ObjectMeta: standard, Spec: corev1.ServiceSpec{
 			Type: corev1.ServiceTypeLoadBalancer, LoadBalancerSourceRanges: []string{office}}}},
-			want: Differs, says: "give Service kube-system/minato-ingress the same"},
-		{objects: all{site, mutual}, want: Differs, says: "they and their protection have no effect"},
+			want: Works, says: "loadBalancerSourceRanges:\n        - " + office},
+		{objects: all{site, mutual}, want: Closed, says: "share-hosts: true"},
+		{objects: all{onSite("shop", "site", "/", "auth-type", "basic", "auth-secret", "users")}, want: Closed,
+			says: "Secret users (there is no such Secret)"},
 		{objects: all{site, mutual}, policy: model.IngressPolicy{ShareHosts: true}, want: Closed,
 			says: "of Ingress team/mutual"},
 		{objects: all{onSite("shop", "site", "/", "allowlist-source-range", "")}, want: Closed, says: "it has no address"},
@@ -123,5 +128,43 @@ func TestNothingWorksForSureIfTheConfigMapMayNotBeRead(t *testing.T) {
 	})
 	if got, report := verdict(t, client, model.IngressPolicy{}); got != Differs || !strings.Contains(report, "no right") {
 		t.Errorf("%s in\n%s", got, report)
+	}
+}
+
+func TestTheReportSaysWhatTheAccountMayNotRead(t *testing.T) {
+	for resource, want := range map[string]struct {
+		lossless bool
+		notRead  string
+	}{
+		"secrets":     {true, "Secret shop/users: not allowed for this account"},
+		"deployments": {true, "deployments: not allowed for this account"},
+		"pods":        {false, "pods: not allowed for this account"},
+	} {
+		client := fake.NewClientset(onSite("shop", "site", "/", "auth-type", "basic", "auth-secret", "users"),
+			&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "users"},
+				Data: map[string][]byte{"auth": []byte("ann:{PLAIN}secret")}})
+		client.PrependReactor("*", resource, func(clienttesting.Action) (bool, runtime.Object, error) {
+			return true, nil, apierrors.NewForbidden(corev1.Resource(resource), "", errors.New("no right"))
+		})
+		m, err := migrate(t.Context(), client, model.IngressPolicy{})
+		if err != nil || m.Lossless() != want.lossless || strings.Join(m.NotRead, "\n") != want.notRead {
+			t.Errorf("without %s: %v, %+v", resource, err, m)
+		}
+		for _, a := range client.Actions() {
+			if verb := a.GetVerb(); verb != "get" && (verb != "list" || a.GetResource().Resource == "secrets") {
+				t.Errorf("it does more than it must: %s %s", verb, a.GetResource().Resource)
+			}
+		}
+	}
+}
+
+func TestAFailureOfTheAPIIsNoResult(t *testing.T) {
+	client := fake.NewClientset(onSite("shop", "site", "/", "auth-type", "basic", "auth-secret", "users"))
+	client.PrependReactor("get", "secrets", func(clienttesting.Action) (bool, runtime.Object, error) {
+		return true, nil, errors.New("timeout")
+	})
+	if _, err := migrate(t.Context(), client, model.IngressPolicy{}); err == nil ||
+		err.Error() != "read Secret shop/users: timeout" {
+		t.Errorf("got %v", err)
 	}
 }

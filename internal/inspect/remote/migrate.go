@@ -1,21 +1,30 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
 	"minato/internal/model"
-	"minato/internal/route"
+	"minato/internal/source/installation"
 	"minato/internal/source/kube"
+	"minato/internal/source/manifest"
 )
 
-// Migration says how minato would serve the Ingresses of a cluster.
+// Migration says how minato would serve the Ingresses of a cluster if it were installed with Values.
 type Migration struct {
-	Ingresses []IngressCheck `json:"ingresses"` // in the order of their names
-	Notes     []string       `json:"notes"`     // what differs from ingress-nginx for all of them
+	Ingresses   []IngressCheck    `json:"ingresses"` // in the order of their names
+	Controllers []ControllerCheck `json:"controllers"`
+	Values      Values            `json:"values"`
+	UpFlags     []string          `json:"upFlags"` // the arguments of `minato up` that mean the same as Values
+	Notes       []string          `json:"notes"`
+	NotRead     []string          `json:"notRead,omitempty"` // objects that the results take to be in order
+	Errors      []string          `json:"errors,omitempty"`  // of manifests; their objects are missing from the results
 }
 
 // IngressCheck is the result for one Ingress.
@@ -33,14 +42,27 @@ const (
 	Closed  = "closed"
 )
 
-// migrationNotes are the differences for all Ingresses. docs/ingress.md explains them.
-var migrationNotes = []string{
-	"request bodies have no limit without the annotation proxy-body-size (ingress-nginx: 1m)",
-	"missing certificates, passwords and headers are not in this list, because their objects were not read",
+// results go from the best one to the worst one.
+var results = []string{Works, Differs, Closed}
+
+// add records a problem, and makes the result at least as bad as the given one.
+func (c *IngressCheck) add(result, problem string) {
+	if slices.Index(results, result) > slices.Index(results, c.Result) {
+		c.Result = result
+	}
+	if problem != "" && !slices.Contains(c.Problems, problem) {
+		c.Problems = append(c.Problems, problem)
+	}
+}
+
+// Lossless reports whether every Ingress works, and no installation has a difference.
+func (m Migration) Lossless() bool {
+	return !slices.ContainsFunc(m.Ingresses, func(c IngressCheck) bool { return c.Result != Works }) &&
+		!slices.ContainsFunc(m.Controllers, func(c ControllerCheck) bool { return len(c.Differences) > 0 })
 }
 
 // MigrateIngresses checks the Ingresses of a kubeconfig's context. An empty file or context selects the one that
-// kubectl uses without a flag. policy has the flags with which minato would run. It only reads.
+// kubectl uses without a flag. policy has flags that the user has chosen for minato. It only reads.
 func MigrateIngresses(ctx context.Context, kubeconfig, context string, policy model.IngressPolicy) (Migration, error) {
 	client, err := kube.UserClient(kubeconfig, context)
 	if err != nil {
@@ -50,67 +72,136 @@ func MigrateIngresses(ctx context.Context, kubeconfig, context string, policy mo
 }
 
 func migrate(ctx context.Context, client kube.API, policy model.IngressPolicy) (Migration, error) {
-	s, err := kube.ReadWith(ctx, client, policy)
+	cluster, err := installation.Read(ctx, client)
 	if err != nil {
 		return Migration{}, err
 	}
-	running, err := kube.ControllersInPods(ctx, client)
+	return migrator{Cluster: cluster, chosen: policy}.check(ctx)
+}
+
+// MigrateFiles is MigrateIngresses for files, folders, and for "-" stdin. namespace is that of the objects without one.
+func MigrateFiles(ctx context.Context, paths []string, stdin io.Reader, namespace string,
+	policy model.IngressPolicy) (Migration, error) {
+	set, err := manifest.Read(paths, stdin, namespace)
 	if err != nil {
 		return Migration{}, err
 	}
-	return checkIngresses(s, running...), nil
+	cluster, err := installation.Of(ctx, set)
+	if err != nil {
+		return Migration{}, err
+	}
+	m, err := migrator{Cluster: cluster, chosen: policy, files: set}.check(ctx)
+	files := Files{set: set}
+	m.NotRead, m.Errors = append(m.NotRead, files.unread()...), files.problems(false)
+	return m, err
 }
 
-// checkIngresses takes the controllers that run in the cluster, to report protection that minato would not find.
-func checkIngresses(s *model.Snapshot, running ...*model.Controller) Migration {
-	plan, missed := route.New(s), missedConfigMaps(s, running)
-	m := Migration{Ingresses: []IngressCheck{}, Notes: slices.Concat(migrationNotes, controllerNotes(s))}
-	for i := range s.Ingresses() {
-		c := IngressCheck{Ingress: i.Name.String(), Class: i.Class, Result: Works, Problems: plan.Problems(i.Name)}
-		c.Problems = append(c.Problems, controllerProblems(s, i)...)
-		if i.Class == "" {
-			c.Problems = append(c.Problems, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
-				"(a default IngressClass applies only to Ingresses that are created later)")
-		}
-		used := func(c *model.Controller) bool { return c.ConfigMap == i.Controller.ConfigMap }
-		if i.Controller == nil || !slices.ContainsFunc(running, used) { // the one that was found may be left over
-			c.Problems = append(c.Problems, missed...)
-		}
-		hints := plan.Hints(i.Name)
-		if slices.ContainsFunc(c.Problems, func(p string) bool { return !slices.Contains(hints, p) }) {
-			c.Result = Differs
-		}
-		if plan.Closes(i.Name) {
-			c.Result = Closed
-		}
-		m.Ingresses = append(m.Ingresses, c)
-	}
-	return m
+type migrator struct {
+	*installation.Cluster
+	chosen model.IngressPolicy // by the user
+	files  *manifest.Set       // nil for a cluster
 }
 
-// WriteText prints the Ingresses that need attention first.
-func (m Migration) WriteText(w io.Writer) error {
-	var b strings.Builder
-	var counts []string
-	for _, result := range []string{Closed, Differs, Works} {
-		n := 0
-		for _, c := range m.Ingresses {
-			if c.Result != result {
-				continue
-			}
-			n++
-			fmt.Fprintf(&b, "%-8s %s (class %q)\n", result, c.Ingress, c.Class)
-			for _, p := range c.Problems {
-				fmt.Fprintf(&b, "         - %s\n", p)
-			}
+func (m migrator) check(ctx context.Context) (Migration, error) {
+	out := Migration{Ingresses: []IngressCheck{}, Controllers: []ControllerCheck{}, Notes: []string{}}
+	var all []*successor
+	for _, c := range m.Controllers {
+		s, err := m.succeed(ctx, c)
+		if err != nil {
+			return Migration{}, err
 		}
-		counts = append(counts, fmt.Sprintf("%s: %d", result, n))
+		all = append(all, s)
+		if len(c.Classes) > 0 && len(s.snapshot.Controllers) > 0 { // otherwise its class is minato's own
+			out.Controllers = append(out.Controllers, s.check(out.Values.add(s)))
+		}
 	}
-	slices.Reverse(counts)
-	fmt.Fprintf(&b, "\n%s\n", strings.Join(counts, ", "))
-	for _, n := range m.Notes {
-		fmt.Fprintf(&b, "note: %s\n", n)
+	out.UpFlags, out.Notes = upFlags(all)
+	others := map[string]bool{}
+	for _, i := range m.Ingresses {
+		c := m.checkIngress(i, all)
+		if c.Result != "" {
+			out.Ingresses = append(out.Ingresses, c)
+		} else {
+			others[cmp.Or(i.OtherClass, i.Class)] = true
+		}
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	for _, class := range slices.Sorted(maps.Keys(others)) {
+		out.Notes = append(out.Notes, fmt.Sprintf("the Ingresses of class %q are not listed, and stay with %s",
+			class, m.ControllerOf(class)))
+	}
+	out.NotRead = m.NotRead()
+	return out, nil
+}
+
+// checkIngress compares the addresses at which an Ingress is served today with those at which minato would serve it.
+// There is no result for an Ingress that stays with another program.
+func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck {
+	c := IngressCheck{Ingress: i.Name.String(), Class: i.Class}
+	for _, s := range all {
+		then := s.snapshot.Ingress(i.Name)
+		switch served := then != nil && then.Served; {
+		case s.Ingresses[i.Name] == nil:
+			if served && !s.plan.Closes(i.Name) {
+				c.add(Differs, fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
+					"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.title()))
+			}
+		case !served && i.Class != "" && !slices.Contains(s.Classes, i.Class):
+			c.add(Differs, fmt.Sprintf("%s serves it, but minato takes the annotation kubernetes.io/ingress.class for the "+
+				"IngressClass of that name; remove the annotation, and set spec.ingressClassName to %s", s.title(),
+				append(s.Classes, "a class of its own")[0]))
+		default:
+			m.judge(&c, i.Name, s)
+		}
+	}
+	class := cmp.Or(i.OtherClass, i.Class)
+	switch controller := m.ControllerOf(class); {
+	case c.Result != "":
+	case class == "":
+		c.add(Differs, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
+			"(a default IngressClass applies only to Ingresses that are created later)")
+	case slices.ContainsFunc(all, func(s *successor) bool { return s.skipsNamespace(class, i.Name.Namespace) }):
+		c.add(Works, "as ingress-nginx, minato does not serve it, because of the flag --watch-namespace")
+	case controller == "" || strings.Contains(controller, "ingress-nginx"):
+		c.add(Differs, fmt.Sprintf("no ingress-nginx was found that serves class %q, so the values leave it out; "+
+			"choose another class, or check this one together with its controller", class))
+	}
+	return c
+}
+
+// judge adds the problems that the pods of a successor would report for an Ingress.
+func (m migrator) judge(c *IngressCheck, name model.IngressName, s *successor) {
+	c.add(Works, "")
+	if s.plan.Closes(name) {
+		c.add(Closed, "")
+	}
+	if s.unread != "" {
+		c.add(Differs, "the ConfigMap of ingress-nginx may protect or close this Ingress, but it was not read: "+s.unread)
+	}
+	hints := s.plan.Hints(name)
+	for _, problem := range s.plan.Problems(name) {
+		switch {
+		case c.Result != Closed && m.mayExist(problem):
+		case slices.Contains(hints, problem) || failsAlike.MatchString(problem):
+			c.add(Works, problem)
+		default:
+			c.add(Differs, problem)
+		}
+	}
+}
+
+var (
+	missingService = regexp.MustCompile(`there is no Service ([\w-]+)/([\w-]+)`)
+	// failsAlike matches the problems that ingress-nginx has too: missing objects and flags, and paths that are taken.
+	failsAlike = regexp.MustCompile(`there is no (Service|Secret) |^Service \S+ has no TCP |no such ConfigMap|` +
+		`^Secret \S+ .*cannot be used|ssl-passthrough has no effect without|already belongs to the older Ingress`)
+)
+
+// mayExist reports whether a problem is only that the files lack a Service which is likely to exist elsewhere.
+func (m migrator) mayExist(problem string) bool {
+	found := missingService.FindStringSubmatch(problem)
+	if m.files == nil || found == nil || m.files.ServiceElsewhere(found[1], found[2]) == "" {
+		return false
+	}
+	m.Skip("Service", model.ServiceName{Namespace: found[1], Name: found[2]}, installation.NotInFiles)
+	return true
 }

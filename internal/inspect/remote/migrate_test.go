@@ -8,7 +8,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/internal/source/kube"
+	"minato/internal/model"
 	"minato/internal/source/nginx"
 )
 
@@ -45,19 +45,19 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 	if _, err := client.NetworkingV1().Ingresses("team").Create(t.Context(), foreign, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	s, err := kube.Read(t.Context(), client)
+	m, err := migrate(t.Context(), client, model.IngressPolicy{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, got := checkIngresses(s), map[string]string{}
+	got := map[string]string{}
 	for _, c := range m.Ingresses {
 		got[c.Ingress] = c.Result
 	}
 	for name, want := range map[string]string{
-		"shop/plain": Works, "shop/rewritten": Differs, "shop/passed": Works, "shop/mirrored": Works,
+		"shop/plain": Works, "shop/rewritten": Works, "shop/passed": Works, "shop/mirrored": Works,
 		"shop/unknown": Works, "shop/invalid": Works, "shop/ciphers": Differs, "shop/huge": Differs, "shop/off": Works,
 		"shop/buffer": Works, "shop/body": Differs,
-		"shop/branded": Works, "shop/certified": Closed, "shop/mutual": Works, "team/taking": Differs,
+		"shop/branded": Works, "shop/certified": Closed, "shop/mutual": Closed, "team/taking": Works,
 	} {
 		if got[name] != want {
 			t.Errorf("%s: %s, want %s", name, got[name], want)
@@ -67,7 +67,7 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 	if err := m.WriteText(&text); err != nil || !bytes.HasPrefix(text.Bytes(), []byte("closed   shop/certified")) {
 		t.Errorf("%v\n%s", err, &text)
 	}
-	if !strings.Contains(text.String(), "ssl-passthrough works with the flag --ssl-passthrough") {
+	if !strings.Contains(text.String(), "ssl-passthrough has no effect without the flag") {
 		t.Errorf("nothing says that passthrough needs a flag:\n%s", &text)
 	}
 }

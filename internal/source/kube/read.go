@@ -21,6 +21,9 @@ import (
 	"minato/internal/text/caddytree"
 )
 
+// API is a client of a cluster, for packages that use no types of Kubernetes.
+type API = kubernetes.Interface
+
 // UserClient returns a Client with the account of a kubeconfig's context. An empty file or context selects the one that
 // kubectl uses without a flag.
 func UserClient(kubeconfig, context string) (kubernetes.Interface, error) {
@@ -72,14 +75,9 @@ func CurrentContext() string {
 	return cfg.CurrentContext
 }
 
-// Read returns the present state of a cluster in which minato need not run: Services, EndpointSlices, Nodes, Namespaces
-// and Ingresses. It treats every Ingress as minato would after taking it over. The Ingresses have no certificates. If
-// the account lacks rights, the error names all of them.
-func Read(ctx context.Context, client kubernetes.Interface) (*model.Snapshot, error) {
-	return ReadWith(ctx, client, model.IngressPolicy{})
-}
-
-// ReadWith is Read for a minato with these flags.
+// ReadWith returns the present state of a cluster in which minato need not run: Services, EndpointSlices, Nodes,
+// Namespaces and Ingresses. It treats every Ingress as a minato with these flags would after taking it over. The
+// Ingresses have no certificates. If the account lacks rights, the error names all of them.
 func ReadWith(ctx context.Context, client kubernetes.Interface, policy model.IngressPolicy) (*model.Snapshot, error) {
 	if err := mayRead(ctx, client); err != nil {
 		return nil, err

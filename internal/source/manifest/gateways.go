@@ -161,6 +161,7 @@ func (s *Set) noteSecret(o *object) {
 	}
 	if o.apiVersion == "v1" && o.kind == "Secret" {
 		s.secrets[key{o.kind, o.namespace, o.name}] = nil
+		s.writtenSecrets = append(s.writtenSecrets, o)
 	} else if o.group() == "cert-manager.io" && o.kind == "Certificate" {
 		s.secrets[key{"Secret", o.namespace, lenient[certificate](o.json).Spec.SecretName}] = o
 	}

@@ -50,6 +50,8 @@ type Set struct {
 	rights    rights
 	secrets   map[key]*object            // the value is the Certificate that makes one; nil if it is in the files
 	unseen    map[model.ObjectRef]string // the answers of Unseen
+
+	writtenSecrets []*object
 }
 
 // Problem is a fault of a file or of one object in it.

@@ -1,0 +1,25 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"testing"
+)
+
+// test/chart checks that the chart makes this file of the values that `migrate ingress` prints.
+func TestTheSettingsThatMigrateIngressPrintsAreAccepted(t *testing.T) {
+	text, err := os.ReadFile("../../internal/inspect/remote/testdata/installation/agent.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := read(t, string(text), "--workload=ingress", "--ingress-class=external")
+	if err != nil {
+		t.Fatal(err)
+	}
+	configMap, _ := cfg.ConfigMapOf("external")
+	if !cfg.TakesOver("external") || !cfg.ShareHosts || configMap.String() != "edge/outer" ||
+		cfg.DefaultsOf("external")["proxy-body-size"] != "1m" ||
+		!slices.Contains(cfg.FlagsOf("external"), "--time-buckets=0.1,1") {
+		t.Errorf("got %+v", cfg.IngressPolicy)
+	}
+}

@@ -1,0 +1,86 @@
+package remote
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+)
+
+// WriteValues prints a file for `helm install -f`.
+func (m Migration) WriteValues(w io.Writer) error {
+	text, err := yaml.Marshal(m.Values)
+	if err == nil {
+		_, err = w.Write(text)
+	}
+	return err
+}
+
+// WriteText prints the Ingresses that need attention first, then the installations, and last the settings for minato.
+func (m Migration) WriteText(w io.Writer) error {
+	var b strings.Builder
+	var counts []string
+	for _, result := range slices.Backward(results) {
+		n := 0
+		for _, c := range m.Ingresses {
+			if c.Result == result {
+				n++
+				fmt.Fprintf(&b, "%-8s %s (class %q)\n", result, c.Ingress, c.Class)
+				writeLines(&b, "         - ", c.Problems)
+			}
+		}
+		counts = slices.Insert(counts, 0, fmt.Sprintf("%s: %d", result, n))
+	}
+	fmt.Fprintf(&b, "\n%s\n", strings.Join(counts, ", "))
+	writeLines(&b, "note: ", m.Notes)
+	writeLines(&b, "not read: ", m.NotRead)
+	for _, c := range m.Controllers {
+		c.writeText(&b)
+	}
+	if len(m.Controllers) > 0 {
+		b.WriteString("\nThe results assume these values for minato's chart; --values prints them alone:\n\n")
+		if err := m.WriteValues(&b); err != nil {
+			return err
+		}
+		b.WriteString("\nOn a single machine:\n\nminato up")
+		for _, flag := range m.UpFlags {
+			b.WriteString(" \\\n  " + shellWord(flag))
+		}
+		b.WriteString("\n")
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+func (c ControllerCheck) writeText(b *strings.Builder) {
+	workload := c.Workload
+	if workload == "" {
+		workload = "no ingress-nginx was found, so its default flags are assumed"
+	}
+	fmt.Fprintf(b, "\nclass %s: %s\n", strings.Join(c.Classes, ", "), workload)
+	for _, s := range c.Services {
+		details := strings.Join(append([]string{s.Type}, s.Addresses...), " ")
+		fmt.Fprintf(b, "  address  Service %s (%s)\n", s.Service, details)
+	}
+	writeLines(b, "  differs  ", c.Differences)
+	writeLines(b, "  hint     ", c.Hints)
+	writeLines(b, "  keep     ", c.Keep)
+}
+
+func writeLines(b *strings.Builder, label string, lines []string) {
+	for _, line := range lines {
+		b.WriteString(label + line + "\n")
+	}
+}
+
+var plainWord = regexp.MustCompile(`^[\w=:,./@+-]+$`)
+
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}

@@ -1,0 +1,159 @@
+package remote
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/source/installation"
+	"minato/internal/source/nginx"
+)
+
+// Values are those of minato's chart.
+type Values struct {
+	Ingress struct {
+		Classes map[string]ClassValues `json:"classes,omitempty"`
+	} `json:"ingress"`
+}
+
+// ClassValues describe the pods and the Service that take the place of one ingress-nginx.
+type ClassValues struct {
+	CreateClass  bool                      `json:"createClass"`
+	GatewayAPI   bool                      `json:"gatewayAPI"`
+	Replicas     int32                     `json:"replicas,omitempty"`
+	HostPorts    bool                      `json:"hostPorts,omitempty"`
+	NodeSelector map[string]string         `json:"nodeSelector,omitempty"`
+	Tolerations  []installation.Toleration `json:"tolerations,omitempty"`
+	TCPPorts     []uint16                  `json:"tcpPorts,omitempty"`
+	UDPPorts     []uint16                  `json:"udpPorts,omitempty"`
+	Service      ServiceValues             `json:"service,omitzero"`
+	Config       ClassConfig               `json:"config"`
+}
+
+// ServiceValues never ask for the address of ingress-nginx, which is still in use.
+type ServiceValues struct {
+	Type          string            `json:"type,omitempty"`
+	Annotations   map[string]string `json:"annotations,omitempty"`
+	Class         string            `json:"loadBalancerClass,omitempty"`
+	TrafficPolicy string            `json:"externalTrafficPolicy,omitempty"`
+	SourceRanges  []string          `json:"loadBalancerSourceRanges,omitempty"`
+}
+
+// ClassConfig has flags of minato-agent.
+type ClassConfig struct {
+	Class      string   `json:"take-over-class"`
+	ConfigMap  string   `json:"take-over-configmap,omitempty"` // empty: minato looks for it
+	Flags      []string `json:"take-over-flag,omitempty"`
+	Defaults   []string `json:"take-over-default,omitempty"`
+	ShareHosts bool     `json:"share-hosts,omitempty"`
+}
+
+// policy reads the flags as minato-agent does.
+func (c ClassConfig) policy() (p model.IngressPolicy, err error) {
+	p.ShareHosts = c.ShareHosts
+	err = cmp.Or(p.AddTakeOverClasses(c.Class), p.AddTakeOverConfigMaps(c.ConfigMap),
+		p.AddTakeOverFlag(strings.Join(c.Flags, "\n")), p.AddTakeOverDefault(strings.Join(c.Defaults, "\n")))
+	return p, err
+}
+
+// flagsToKeep returns the flags of ingress-nginx that may matter for requests.
+func flagsToKeep(c *installation.Controller) (all []string) {
+	for _, f := range c.Flags {
+		if f.Name == "maxmind-license-key" { // values and reports are shared with others
+			f.Value = "hidden"
+		}
+		// After the switch, the status of the Ingresses shows this Service, or else the one named like the ConfigMap.
+		chooses := f.Name == "publish-service" && f.Value != c.Flag("configmap")
+		if f.Value != "" && (chooses || !nginx.ProcessFlag(f.Name)) {
+			all = append(all, "--"+f.Name+"="+strings.Join(strings.Fields(f.Value), " "))
+		}
+	}
+	return all
+}
+
+var notInNames = regexp.MustCompile(`[^a-z0-9]+`)
+
+// add adds the class of a successor, and returns its key.
+func (v *Values) add(s *successor) (key string) {
+	const longest = 44 // leaves room for a number
+	name := notInNames.ReplaceAllString(strings.ToLower(s.mainClass()), "-")
+	name = cmp.Or(strings.Trim(name[:min(len(name), longest)], "-"), "nginx")
+	key = name
+	for n := 2; v.Ingress.Classes[key].Config.Class != ""; n++ {
+		key = fmt.Sprint(name, "-", n)
+	}
+	c := ClassValues{Replicas: s.Replicas, HostPorts: s.usesHostPorts(), NodeSelector: s.NodeSelector,
+		Tolerations: s.Tolerations, Config: s.config}
+	for _, stream := range s.settings().Streams {
+		switch {
+		case !s.exposes(stream):
+		case stream.Protocol == model.UDP:
+			c.UDPPorts = append(c.UDPPorts, stream.Port)
+		default:
+			c.TCPPorts = append(c.TCPPorts, stream.Port)
+		}
+	}
+	if len(s.Services) > 0 {
+		old := s.Services[0]
+		c.Service = ServiceValues{old.Type, old.Annotations, old.Class, old.TrafficPolicy, old.SourceRanges}
+	} else if s.Workload != "" {
+		c.Service.Type = "ClusterIP"
+	}
+	if v.Ingress.Classes == nil {
+		v.Ingress.Classes = map[string]ClassValues{}
+	}
+	v.Ingress.Classes[key] = c
+	return key
+}
+
+// settings returns those of the main class. Further classes have the same ones.
+func (s *successor) settings() *model.Controller { return s.snapshot.Controllers[0] }
+
+func (s *successor) usesHostPorts() bool { return s.HostNetwork || len(s.HostPorts) > 0 }
+
+// exposes reports whether clients can reach a stream today. minato must not open a port that is closed.
+func (s *successor) exposes(stream model.Stream) bool {
+	leads := func(p installation.Port) bool {
+		return p.Target == int32(stream.Port) && p.UDP == (stream.Protocol == model.UDP)
+	}
+	return s.HostNetwork || slices.ContainsFunc(s.HostPorts, leads) ||
+		slices.ContainsFunc(s.Services, func(o installation.Service) bool { return slices.ContainsFunc(o.Ports, leads) })
+}
+
+// upFlags returns the arguments for one process that serves all classes, and what they cannot express.
+func upFlags(all []*successor) (flags, notes []string) {
+	var classes []string
+	flags, notes = []string{}, []string{}
+	shares := false
+	for _, s := range all {
+		if len(s.snapshot.Controllers) > 1 {
+			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(s.Classes, ", ")+
+				" has an address of its own")
+		}
+		for _, c := range s.snapshot.Controllers {
+			if slices.Contains(classes, c.Class) {
+				notes = append(notes, fmt.Sprintf("several controllers serve class %q; the flags for `minato up` are those of "+
+					"the first one", c.Class))
+				continue
+			}
+			classes, shares = append(classes, c.Class), shares || s.config.ShareHosts
+			flags = append(flags, "--take-over-class="+c.Class)
+			if s.config.ConfigMap != "" {
+				flags = append(flags, "--take-over-configmap="+c.Class+"="+s.config.ConfigMap)
+			}
+			for _, flag := range s.config.Flags {
+				flags = append(flags, "--take-over-flag="+c.Class+":"+flag)
+			}
+			for _, key := range s.config.Defaults {
+				flags = append(flags, "--take-over-default="+c.Class+":"+key)
+			}
+		}
+	}
+	if shares {
+		flags = append(flags, "--share-hosts")
+	}
+	return flags, slices.Compact(notes)
+}

@@ -1,0 +1,199 @@
+// Package installation reads the installations of ingress-nginx in a cluster or in manifests, and computes the
+// snapshots that minato would have in their place.
+//
+//	cluster or files ─► Cluster ─► Controllers, with their flags, classes and Services
+//	                       └─► an API in memory ─► kube.Run, as in an Ingress pod ─► model.Snapshot
+//
+// It only reads. An object that may exist but cannot be read gets a harmless stand-in, and NotRead names it.
+package installation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/source/kube"
+	"minato/internal/source/manifest"
+)
+
+// Cluster has the objects on which Ingresses depend.
+type Cluster struct {
+	// Controllers are the installations of ingress-nginx. If none was found, one is assumed for each class.
+	Controllers []*Controller
+	Ingresses   []*model.Ingress // as they are written, in the order of their names
+	// WorkloadsUnread says that the account may not list pods, so an ingress-nginx may have been missed.
+	WorkloadsUnread bool
+
+	ingresses []*networkingv1.Ingress
+	classes   map[string]*networkingv1.IngressClass
+	services  []*corev1.Service
+	workloads []*workload
+	pods      []*workload
+	store     store
+
+	mu      sync.Mutex
+	notRead map[unreadKind][]string // the names; none if the whole kind was not read
+}
+
+type unreadKind struct{ kind, why string }
+
+func newCluster(s store) *Cluster {
+	return &Cluster{store: s, classes: map[string]*networkingv1.IngressClass{}, notRead: map[unreadKind][]string{}}
+}
+
+// Read reads a cluster. The account must be allowed to list its Ingresses and Services.
+func Read(ctx context.Context, client kube.API) (*Cluster, error) {
+	if _, err := client.Discovery().ServerVersion(); err != nil {
+		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
+	}
+	c := newCluster(newClusterStore(client))
+	core, apps, net := client.CoreV1(), client.AppsV1(), client.NetworkingV1()
+	var missing []string
+	for _, list := range []struct {
+		resource string
+		needed   bool
+		err      error
+	}{
+		{"ingresses", true, kube.Each(ctx, net.Ingresses(""), c.add)},
+		{"services", true, kube.Each(ctx, core.Services(""), c.add)},
+		{"ingressclasses", false, kube.Each(ctx, net.IngressClasses(), c.add)},
+		{"deployments", false, kube.Each(ctx, apps.Deployments(""), c.add)},
+		{"daemonsets", false, kube.Each(ctx, apps.DaemonSets(""), c.add)},
+		{"pods", false, kube.Each(ctx, core.Pods(""), c.add)},
+	} {
+		switch {
+		case list.err == nil, apierrors.IsNotFound(list.err):
+		case !apierrors.IsForbidden(list.err):
+			return nil, fmt.Errorf("read the %s of the cluster: %w", list.resource, list.err)
+		case list.needed:
+			missing = append(missing, list.resource)
+		default:
+			c.notRead[unreadKind{list.resource, forbidden}] = nil
+			c.WorkloadsUnread = c.WorkloadsUnread || list.resource == "pods"
+		}
+	}
+	if len(missing) > 0 {
+		return nil, fmt.Errorf("this account may not read the %s of the whole cluster; an administrator can allow it with "+
+			"a ClusterRole: kubectl create clusterrole minato-migrate --verb=get,list --resource=%s",
+			strings.Join(missing, " and "), strings.Join(missing, ","))
+	}
+	return c, c.findControllers(ctx)
+}
+
+// Of returns the cluster that manifests would make.
+func Of(ctx context.Context, set *manifest.Set) (*Cluster, error) {
+	files := fileStore{map[model.ObjectName]*corev1.ConfigMap{}, map[model.ObjectName]*corev1.Secret{}}
+	c := newCluster(files)
+	for _, o := range set.Written() {
+		files.add(o)
+		c.add(o)
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
+		if c.classes[name].Annotations[networkingv1.AnnotationIsDefaultIngressClass] != "true" {
+			continue
+		}
+		for _, i := range c.ingresses { // the API does this only when it creates an Ingress
+			if i.CreationTimestamp.IsZero() && source.Ingress(i).Class == "" {
+				i.Spec.IngressClassName = &name
+			}
+		}
+	}
+	return c, c.findControllers(ctx)
+}
+
+func (c *Cluster) add(o runtime.Object) {
+	switch o := o.(type) {
+	case *networkingv1.Ingress:
+		c.ingresses = append(c.ingresses, o)
+	case *networkingv1.IngressClass:
+		c.classes[o.Name] = o
+	case *corev1.Service:
+		c.services = append(c.services, o)
+	case *appsv1.Deployment:
+		c.workloads = appendWorkload(c.workloads, workload{kind: "Deployment", name: source.NameOf(o),
+			template: o.Spec.Template, replicas: o.Spec.Replicas})
+	case *appsv1.StatefulSet:
+		c.workloads = appendWorkload(c.workloads, workload{kind: "StatefulSet", name: source.NameOf(o),
+			template: o.Spec.Template, replicas: o.Spec.Replicas})
+	case *appsv1.DaemonSet:
+		c.workloads = appendWorkload(c.workloads, workload{kind: daemonSet, name: source.NameOf(o),
+			template: o.Spec.Template, replicas: new(o.Status.DesiredNumberScheduled)})
+	case *corev1.Pod:
+		if o.Status.Phase != corev1.PodFailed && o.Status.Phase != corev1.PodSucceeded {
+			c.pods = appendWorkload(c.pods, workload{kind: "Pod", name: source.NameOf(o),
+				template: corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}, replicas: new(int32(1))})
+		}
+	}
+}
+
+// ControllerOf returns spec.controller of an IngressClass; empty if there is no such class.
+func (c *Cluster) ControllerOf(class string) string {
+	if o := c.classes[class]; o != nil {
+		return o.Spec.Controller
+	}
+	return ""
+}
+
+// ConfigMap is what is known about a ConfigMap.
+type ConfigMap struct {
+	Data    map[string]string
+	Missing bool   // it does not exist
+	Unread  string // why it is unknown
+}
+
+// ConfigMap reads a ConfigMap.
+func (c *Cluster) ConfigMap(ctx context.Context, name model.ObjectName) (ConfigMap, error) {
+	switch o, err := c.store.configMap(ctx, name); {
+	case c.skips(err, "ConfigMap", name):
+		return ConfigMap{Unread: err.Error()}, nil
+	case err != nil || o == nil:
+		return ConfigMap{Missing: true}, err
+	default:
+		return ConfigMap{Data: o.Data}, nil
+	}
+}
+
+// skips reports whether err says that an object may exist but cannot be read, and remembers it for NotRead.
+func (c *Cluster) skips(err error, kind string, name model.ObjectName) bool {
+	why, ok := errors.AsType[unreadable](err)
+	if ok {
+		c.Skip(kind, name, string(why))
+	}
+	return ok
+}
+
+// Skip adds an object to NotRead.
+func (c *Cluster) Skip(kind string, name model.ObjectName, why string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := unreadKind{kind, why}
+	c.notRead[k] = append(c.notRead[k], name.String())
+}
+
+// NotRead names the objects that were needed so far and could not be read, with the reasons.
+func (c *Cluster) NotRead() (all []string) {
+	const few = 8
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for k, names := range c.notRead {
+		names = slices.Compact(slices.Sorted(slices.Values(names)))
+		if len(names) > few {
+			names = append(names[:few], fmt.Sprintf("and %d more", len(names)-few))
+		}
+		all = append(all, strings.TrimSpace(k.kind+" "+strings.Join(names, ", "))+": "+k.why)
+	}
+	slices.Sort(all)
+	return all
+}

@@ -1,0 +1,134 @@
+package installation
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/model"
+	"minato/internal/source"
+)
+
+// Service leads to the pods of a Controller.
+type Service struct {
+	Name      model.ServiceName
+	Type      string
+	Addresses []string // that it has or asks for, except its ClusterIPs
+	Ports     []Port
+
+	// Annotations are those that another Service can have at the same time. Exclusive names the ones that claim an
+	// address, a name in DNS or a load balancer.
+	Annotations   map[string]string
+	Exclusive     []string
+	Class         string // loadBalancerClass
+	TrafficPolicy string // externalTrafficPolicy
+	SourceRanges  []string
+}
+
+// Port is a port of a Service or of a node, and the port of the container to which it leads.
+type Port struct {
+	Number, Target int32
+	UDP            bool
+}
+
+// servicesOf returns the Services that bring requests to a workload, and not those for its webhook or its metrics.
+func (c *Cluster) servicesOf(w *workload, controller *Controller) (all []Service) {
+	for _, o := range c.services {
+		if o.Namespace != w.name.Namespace || len(o.Spec.Selector) == 0 ||
+			!labels.ValidatedSetSelector(o.Spec.Selector).Matches(labels.Set(w.template.Labels)) {
+			continue
+		}
+		s := service(o, w.container)
+		if slices.ContainsFunc(s.Ports, func(p Port) bool {
+			return p.Target == controller.HTTPPort || p.Target == controller.HTTPSPort ||
+				s.Type != string(corev1.ServiceTypeClusterIP) && p.Target != controller.port("healthz-port", 10254)
+		}) {
+			all = append(all, s)
+		}
+	}
+	rank := func(s Service) int {
+		if s.Name.String() == controller.Flag("publish-service") {
+			return -1
+		}
+		return slices.Index([]string{"LoadBalancer", "NodePort", "ClusterIP"}, s.Type)
+	}
+	slices.SortFunc(all, func(a, b Service) int { return cmp.Or(rank(a)-rank(b), a.Name.Compare(b.Name)) })
+	return all
+}
+
+// AssumeService gives an assumed controller the Service that is named like its ConfigMap, or else that of the usual
+// installation. So its source ranges are not lost.
+func (c *Cluster) AssumeService(to *Controller, configMap model.ObjectName) {
+	name := cmp.Or(configMap, model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"})
+	for _, o := range c.services {
+		if source.NameOf(o) == name {
+			to.Services = []Service{service(o, &corev1.Container{})}
+		}
+	}
+}
+
+var (
+	// exclusive matches the annotations of MetalLB, Cilium, kube-vip, external-dns and the clouds that name an address,
+	// a host or a load balancer.
+	exclusive = regexp.MustCompile(`(?i)^external-dns\.|[/-](ips?|ipv[46]|address(es)?|loadBalancerIPs?|hostname|` +
+		`eip-allocations|pip-name|dns-label-name|load-?balancer[-.](id|name))$|^load-balancer\.hetzner\.cloud/name$`)
+	// bookkeeping matches the annotations that tools write, or that concern only the old pods.
+	bookkeeping = regexp.MustCompile(`helm\.sh/|^kubectl\.|argoproj\.io/|fluxcd\.io/|cattle\.io/|^kapp\.|` +
+		`^prometheus\.io/|ip-allocated-from-pool$|neg-status$|^kube-vip\.io/(vipHost|hwaddr)$`)
+)
+
+func service(o *corev1.Service, container *corev1.Container) Service {
+	s := Service{Name: source.NameOf(o), Type: string(cmp.Or(o.Spec.Type, corev1.ServiceTypeClusterIP)),
+		Class: ptr.Deref(o.Spec.LoadBalancerClass, ""), TrafficPolicy: string(o.Spec.ExternalTrafficPolicy),
+		SourceRanges: o.Spec.LoadBalancerSourceRanges, Annotations: map[string]string{},
+		Addresses: append([]string{o.Spec.LoadBalancerIP}, o.Spec.ExternalIPs...)}
+	for _, in := range o.Status.LoadBalancer.Ingress {
+		s.Addresses = append(s.Addresses, cmp.Or(in.IP, in.Hostname))
+	}
+	for _, key := range slices.Sorted(maps.Keys(o.Annotations)) {
+		list := strings.Fields(strings.ReplaceAll(o.Annotations[key], ",", " "))
+		switch {
+		case key == corev1.AnnotationLoadBalancerSourceRangesKey:
+			if len(s.SourceRanges) == 0 && o.Spec.Type == corev1.ServiceTypeLoadBalancer {
+				s.SourceRanges = list
+			}
+		case bookkeeping.MatchString(key):
+		case exclusive.MatchString(key) && !isSetting(key, o.Annotations[key]):
+			s.Exclusive = append(s.Exclusive, key)
+			if !strings.HasPrefix(key, "external-dns.") {
+				s.Addresses = append(s.Addresses, slices.DeleteFunc(list, notAnAddress)...)
+			}
+		default:
+			s.Annotations[key] = o.Annotations[key]
+		}
+	}
+	s.Addresses = slices.DeleteFunc(s.Addresses, func(a string) bool { return a == "" })
+	s.Addresses = slices.Compact(slices.Sorted(slices.Values(s.Addresses)))
+	for _, p := range o.Spec.Ports {
+		port := Port{p.Port, cmp.Or(p.TargetPort.IntVal, p.Port), p.Protocol == corev1.ProtocolUDP}
+		for _, own := range container.Ports {
+			if own.Name != "" && own.Name == p.TargetPort.StrVal {
+				port.Target = own.ContainerPort
+			}
+		}
+		s.Ports = append(s.Ports, port)
+	}
+	return s
+}
+
+// isSetting reports whether an annotation that ends like one for an address is none, such as "use-private-ip".
+func isSetting(key, value string) bool {
+	return value == "true" || value == "false" || strings.HasSuffix(key, "/allow-shared-ip")
+}
+
+func notAnAddress(text string) bool {
+	_, err := netip.ParseAddr(text)
+	return err != nil
+}

@@ -1,0 +1,74 @@
+package installation
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"regexp"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/model"
+)
+
+// This file makes up the content of Secrets that cannot be read. The results then show what an Ingress asks for, and
+// not that its Secret is unknown. No proxy ever gets them.
+
+// standInUsers returns the data of a Secret with passwords; nil if no Ingress names it for that.
+func (c *Cluster) standInUsers(name model.ObjectName) map[string][]byte {
+	for _, i := range c.Ingresses {
+		a := i.Policy.Access
+		if a == nil || a.Basic == nil || name != (model.ObjectName{Namespace: i.Name.Namespace, Name: a.Basic.Secret}) {
+			continue
+		}
+		if a.Basic.Map {
+			return map[string][]byte{"unknown": []byte("{PLAIN}" + rand.Text())}
+		}
+		return map[string][]byte{"auth": []byte("unknown:{PLAIN}" + rand.Text())}
+	}
+	return nil
+}
+
+// standInCertificate returns the data of a Secret with a certificate for all hosts, which is its own authority.
+func (c *Cluster) standInCertificate() (map[string][]byte, error) {
+	template := &x509.Certificate{NotBefore: time.Now(), NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true,
+		BasicConstraintsValid: true}
+	for _, i := range c.Ingresses {
+		for _, r := range i.Rules {
+			template.DNSNames = appendHosts(template.DNSNames, r.Host)
+		}
+		for _, t := range i.TLS {
+			template.DNSNames = appendHosts(template.DNSNames, t.Hosts...)
+		}
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	var public, private []byte
+	if err == nil {
+		public, err = x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	}
+	if err == nil {
+		private, err = x509.MarshalPKCS8PrivateKey(key)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("make a certificate in place of one that was not read: %w", err)
+	}
+	public = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: public})
+	return map[string][]byte{corev1.TLSCertKey: public, "ca.crt": public,
+		corev1.TLSPrivateKeyKey: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})}, nil
+}
+
+var hostName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)
+
+// appendHosts leaves out the names that no certificate can have.
+func appendHosts(to []string, hosts ...string) []string {
+	for _, h := range hosts {
+		if hostName.MatchString(h) {
+			to = append(to, h)
+		}
+	}
+	return to
+}

@@ -1,0 +1,116 @@
+package installation
+
+import (
+	"context"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/model"
+	"minato/internal/source/nginx"
+)
+
+const (
+	program   = "nginx-ingress-controller"
+	daemonSet = "DaemonSet"
+)
+
+// workload runs ingress-nginx.
+type workload struct {
+	kind      string
+	name      model.ObjectName
+	template  corev1.PodTemplateSpec
+	replicas  *int32 // nil or 0: unknown
+	container *corev1.Container
+	args      []string // after the name of the program
+}
+
+// images matches the images of ingress-nginx, also those of Bitnami and Rancher. F5's controller is "nginx-ingress".
+var images = regexp.MustCompile(`(ingress-nginx[/-]controller|` + program + `)(-chroot|-fips)?($|[:@])`)
+
+// appendWorkload appends w if it runs ingress-nginx. An installation can have any names and labels.
+func appendWorkload(all []*workload, w workload) []*workload {
+	for i := range w.template.Spec.Containers {
+		c := &w.template.Spec.Containers[i]
+		words := slices.Concat(c.Command, c.Args)
+		if shell := slices.Index(words, "-c"); shell >= 0 {
+			script := strings.Join(words[shell+1:], " ")
+			words = strings.Fields(strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(script))
+		}
+		at := slices.IndexFunc(words, func(word string) bool { return path.Base(word) == program && word[0] == '/' })
+		if at >= 0 || images.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, program)) {
+			w.container, w.args = c, words[at+1:]
+			return append(all, &w)
+		}
+	}
+	return all
+}
+
+// owns reports whether a pod belongs to w. It compares names, because labels change from one version to the next.
+func (w *workload) owns(pod *workload) bool {
+	if w.name.Namespace != pod.name.Namespace {
+		return false
+	}
+	if w.kind == "Pod" {
+		return slices.Equal(w.args, pod.args)
+	}
+	return strings.HasPrefix(pod.name.Name, w.name.Name[:min(len(w.name.Name), longestPrefix)])
+}
+
+// longestPrefix is how much of a workload's name the names of its pods are sure to have.
+const longestPrefix = 47
+
+// variable matches $(NAME), the forms of a shell, and the escape $$.
+var variable = regexp.MustCompile(`\$\$|\$\(([\w.-]+)\)|\$\{(\w+)\}|\$([A-Z_]+)`)
+
+// expand resolves variables as the kubelet does: unknown ones stay as they are.
+func expand(text string, env map[string]string) string {
+	return variable.ReplaceAllStringFunc(text, func(reference string) string {
+		if reference == "$$" {
+			return "$"
+		}
+		if value, known := env[strings.Trim(reference, "$(){}")]; known {
+			return value
+		}
+		return reference
+	})
+}
+
+// flags returns the flags of a workload, with the variables that do not depend on the pod or on a Secret resolved.
+func (c *Cluster) flags(ctx context.Context, w *workload) (all []nginx.Flag, err error) {
+	env := map[string]string{"POD_NAMESPACE": w.name.Namespace}
+	dataOf := func(name string) map[string]string {
+		var found ConfigMap
+		if err == nil {
+			found, err = c.ConfigMap(ctx, model.ObjectName{Namespace: w.name.Namespace, Name: name})
+		}
+		return found.Data
+	}
+	for _, from := range w.container.EnvFrom {
+		if from.ConfigMapRef != nil {
+			for key, value := range dataOf(from.ConfigMapRef.Name) {
+				env[from.Prefix+key] = value
+			}
+		}
+	}
+	for _, e := range w.container.Env {
+		switch from := e.ValueFrom; {
+		case from == nil:
+			env[e.Name] = expand(e.Value, env)
+		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
+			env[e.Name] = w.name.Namespace
+		case from.ConfigMapKeyRef != nil:
+			if value, ok := dataOf(from.ConfigMapKeyRef.Name)[from.ConfigMapKeyRef.Key]; ok {
+				env[e.Name] = value
+			}
+		}
+	}
+	var args []string
+	for _, arg := range w.args {
+		args = append(args, expand(arg, env))
+	}
+	return nginx.SplitFlags(args), err
+}
