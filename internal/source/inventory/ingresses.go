@@ -21,8 +21,12 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 	}
 	for _, o := range c.ingresses {
 		i := source.Ingress(o)
+		if c.nginx.classes[i.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
+			all = append(all, i)
+			continue
+		}
 		controller := c.classes[i.Class].Controller
-		if controller != "" && controller != source.IngressController && !strings.Contains(controller, "ingress-nginx") {
+		if controller != "" && controller != source.IngressController {
 			i = withoutAnnotations(o)
 		}
 		if !like(controller) && !like(i.Class) && !i.Regex && (i.Class != "" || !someNginx) {

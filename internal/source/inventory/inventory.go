@@ -77,6 +77,7 @@ type collection struct {
 	outside    map[netip.Addr]netip.Addr
 	ranges     []netip.Prefix
 	pools      pools
+	nginx      ingressNginx
 	gateways   gatewayAPI
 }
 
@@ -104,6 +105,7 @@ func (c *collection) add(o Object) {
 	case *networkingv1.Ingress:
 		c.ingresses = append(c.ingresses, o)
 	case *networkingv1.IngressClass:
+		c.nginx.addClass(o)
 		c.classes[o.Name] = model.IngressClass{Controller: o.Spec.Controller,
 			Default: o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"}
 	case *networkingv1.ServiceCIDR:
@@ -113,6 +115,7 @@ func (c *collection) add(o Object) {
 			}
 		}
 	case *corev1.ConfigMap:
+		c.nginx.configMaps = append(c.nginx.configMaps, o)
 		if m, ok := source.DNSConfig(o); ok {
 			c.dnsConfigs = append(c.dnsConfigs, m)
 		}
@@ -150,27 +153,23 @@ func (c *collection) inventory(pods *kube.Pods) *Inventory {
 	b, gateways := source.NewBuilder(), c.gateways.complete(c.namespaces)
 	b.Update(func(b *source.Batch) {
 		b.Policy.AdoptAll, b.Policy.ShareHosts = true, true
+		c.nginx.fill(b, c.convertIngresses())
 		b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))
 		b.Nodes.Replace(c.nodes)
 		b.Services.Replace(c.services)
 		b.Slices.Replace(c.slices)
-		b.Ingresses.Replace(c.convertIngresses())
 		b.DNSConfigs.Replace(c.dnsConfigs)
 		b.DNSCustom.Replace(slices.Clone(c.dnsConfigs))
 		// Without these lists, the Builder keeps the Ingresses back.
-		b.IngressClasses.Replace(nil)
 		b.Secrets.Replace(nil)
 		b.Passwords.Replace(nil)
 		b.Headers.Replace(nil)
-		for _, q := range b.Policy.ControllerQueries() {
-			b.ControllerMaps(q).Replace(nil)
-		}
 		c.pools.fill(b)
 		b.GatewayAPI.Replace(gateways)
 	})
 	agents := source.FindAgentService(b.Current())
 	b.Update(func(b *source.Batch) { b.Policy.AgentService = agents })
-	i := &Inventory{Snapshot: c.pools.markRouted(b.Current()), Pods: pods, DNS: cmp.Or(c.dns, model.DNSService),
+	i := &Inventory{Snapshot: c.pools.markRouted(unprotected(b.Current())), Pods: pods, DNS: cmp.Or(c.dns, model.DNSService),
 		ServiceCIDRs: c.ranges, FlannelVXLAN: c.flannel, Classes: c.classes, NodesOutside: c.outside,
 		Assumed: c.gateways.assumed, Unreadable: c.gateways.unreadable}
 	dns := cmp.Or(i.Snapshot.DNS, &model.DNSConfig{})

@@ -29,6 +29,9 @@ func Read(ctx context.Context, client kube.API, namespaces []string) (*Inventory
 	if r.running.Wait(); r.err != nil {
 		return nil, r.err
 	}
+	if err := r.all.nginx.read(ctx, client); err != nil {
+		return nil, err
+	}
 	only, err := r.visible()
 	if err != nil {
 		return nil, err

@@ -114,6 +114,11 @@ func ReadWith(ctx context.Context, client kubernetes.Interface, policy model.Ing
 	}
 }
 
+// EachControllerMap yields the ConfigMaps of a query.
+func EachControllerMap(ctx context.Context, client API, q source.ConfigMapQuery, yield func(runtime.Object)) error {
+	return Each(ctx, controllerMaps(client, q), yield)
+}
+
 // mayRead tries to read each kind of object once, because a watch would wait forever for a missing right.
 func mayRead(ctx context.Context, client kubernetes.Interface) error {
 	if _, err := client.Discovery().ServerVersion(); err != nil {
