@@ -36,8 +36,8 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 		Long: "It reads each ingress-nginx with its flags, ConfigMaps and Services. For each Ingress, it says whether " +
 			"everything\nwill work, what will be different, and which requests minato would refuse because it cannot " +
 			"protect them.\nIt only reads, and minato need not run there. With -f, it reads manifests, and needs no " +
-			"cluster.\nExit code 0: the check has run; 1: it failed, or a manifest has an error; 3: with --strict, something " +
-			"differs or is closed.",
+			"cluster.\nExit code 0: the check has run; 1: it failed, or a manifest has an error; 3: with --strict,\n" +
+			"something differs or is closed.",
 		Example: "  minato migrate ingress --context production\n" +
 			"  minato migrate ingress --context production --values > values.yaml\n" +
 			"  helm template ingress-nginx ./chart | minato migrate ingress --strict -f - -f apps/",
