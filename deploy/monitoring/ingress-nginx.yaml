@@ -1,4 +1,4 @@
-# For classes that were taken over with --take-over-flag=--enable-metrics: scrapes the metrics nginx_ingress_controller_*
+# For classes that were taken over with the flag --enable-metrics: scrapes the metrics nginx_ingress_controller_*
 # with the labels that the ServiceMonitor of ingress-nginx gave them. See docs/ingress.md.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

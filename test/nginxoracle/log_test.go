@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"minato/internal/route"
 )
@@ -85,6 +86,14 @@ func TestAccessLog(t *testing.T) {
 			annotations: map[string]string{}, requests: []request{{url: "http://app.test/down"}}, lines: 1,
 			nginx: directives{http: `log_format f '` + failures + `';`, server: "access_log log f;",
 				locations: []location{{"/down", "down", ""}}}},
+		"two attempts": {keys: map[string]string{"log-format-upstream": attempts},
+			requests: []request{{url: "http://app.test/twice"}}, lines: 1,
+			nginx: directives{server: "access_log log f;", locations: []location{{"/twice", "twice", ""}},
+				http: `log_format f '` + attempts + `'; upstream twice { server 10.9.0.1:1; server 10.9.0.2:1; }`}},
+		"a timeout": {keys: map[string]string{"log-format-upstream": failures, "proxy-read-timeout": "1"},
+			requests: []request{{url: "http://app.test/", answers: answers{"web": {delay: time.Hour}}}}, lines: 1,
+			nginx: directives{http: `log_format f '` + failures + `';`, server: "access_log log f;",
+				location: "proxy_read_timeout 1s;"}},
 		"an error page": {keys: map[string]string{"log-format-upstream": failures},
 			annotations: map[string]string{"custom-http-errors": "404", "default-backend": "pages"},
 			requests:    requests[1:2], lines: 1,
@@ -96,7 +105,7 @@ func TestAccessLog(t *testing.T) {
 			t.Parallel()
 			c.nginx.location += ingressVariables
 			both := installation{keys: c.keys, annotations: map[string]string{}, nginx: c.nginx, services: []string{"pages"},
-				manifests: ingress("broken", nil, "app.test Prefix /down down")}
+				manifests: ingress("broken", nil, "app.test Prefix /down down", "app.test Prefix /twice twice") + twoRefusing}
 			if c.annotations != nil {
 				both.annotations = c.annotations
 			}
@@ -125,8 +134,19 @@ func TestAccessLog(t *testing.T) {
 	}
 }
 
-const failures = "$status|$upstream_addr|$upstream_status|$upstream_response_length|$upstream_connect_time|" +
-	"$upstream_header_time|$upstream_response_time"
+const (
+	attempts = "$status|$upstream_status|$upstream_response_length|$upstream_connect_time|$upstream_header_time|" +
+		"$upstream_response_time"
+	failures    = attempts + "|$upstream_addr" // the order of several addresses is random
+	twoRefusing = `
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: twice, labels: {kubernetes.io/service-name: twice}}
+addressType: IPv4
+endpoints: [{addresses: [10.9.0.1]}, {addresses: [10.9.0.2]}]
+ports: [{name: http, port: 1}]
+`
+)
 
 func TestWhichRequestsAreLogged(t *testing.T) {
 	format := map[string]string{"log-format-upstream": "$uri $status [$ingress_name] $proxy_upstream_name " +

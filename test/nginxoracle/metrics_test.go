@@ -135,3 +135,35 @@ func TestSeriesGoWithTheirIngress(t *testing.T) {
 		t.Errorf("after the deletion:%s", series)
 	}
 }
+
+func TestTwoClassesHaveTheirOwnSeries(t *testing.T) {
+	t.Parallel()
+	c := installation{policy: model.IngressPolicy{TakeOverClass: "nginx,inner"},
+		flags: []string{"--enable-metrics", "inner:--metrics-per-host=false"}}
+	page := startMinato(t, c, c.cluster(t)).scrape(t)
+	for _, class := range []string{"k8s.io/ingress-nginx", "k8s.io/ingress-nginx/inner"} {
+		if !strings.Contains(page, `nginx_ingress_controller_config_hash{controller_class="`+class+`"`) {
+			t.Errorf("there is no series for %s:\n%s", class, page)
+		}
+	}
+}
+
+func TestOpenConnectionsAreCounted(t *testing.T) {
+	t.Parallel()
+	c := installation{flags: []string{"--enable-metrics"}}
+	minato := startMinato(t, c, c.cluster(t))
+	counts := func(open, accepted int) func() bool {
+		return func() bool {
+			series := minato.series(t)
+			return strings.Contains(series, fmt.Sprintf(`connections{state="active"} %d`, open)) &&
+				strings.Contains(series, fmt.Sprintf(`connections_total{state="accepted"} %d`, accepted))
+		}
+	}
+	silent, err := minato.ns.DialContext(t.Context(), "tcp4", proxyAddr+":80")
+	check(t, err)
+	minato.send(t, request{url: "http://app.test/"})
+	minato.send(t, request{url: "https://app.test/", http2: true})
+	await(t, "one of three connections is open", counts(1, 3))
+	silent.Close()
+	await(t, "no connection is open", counts(0, 3))
+}

@@ -26,7 +26,7 @@ const other = "other"
 
 // methods get a label of their own. A client can invent any number of others.
 var methods = strings.Fields("GET POST HEAD PUT DELETE PATCH OPTIONS CONNECT TRACE PROPFIND PROPPATCH MKCOL COPY " +
-	"MOVE LOCK UNLOCK REPORT SEARCH MKCALENDAR PURGE")
+	"MOVE LOCK UNLOCK REPORT SEARCH MKCALENDAR")
 
 // Sample is a request of a class that was taken over. Its strings need only be valid during Class.Add.
 type Sample struct {
