@@ -110,7 +110,8 @@ type opened struct {
 // open reads what comes before the first request: the PROXY protocol, and the handshake of TLS.
 func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	cfg := &a.server.cfg
-	c.about = &message.Conn{Peer: addrOf(socket.RemoteAddr()).Addr(), LocalPort: addrOf(socket.LocalAddr()).Port(),
+	peer := addrOf(socket.RemoteAddr())
+	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: addrOf(socket.LocalAddr()).Port(),
 		Gateway: a.gateway}
 	if err := a.admit(socket, c.about.Peer.WithZone("")); err != nil {
 		return c, err

@@ -61,7 +61,7 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 	if !b.optional || !beginsOtherwise(r) {
 		var from, to netip.AddrPort
 		if from, to, err = readProxyHeader(r); from.IsValid() && b.believed {
-			about.Peer, about.LocalPort = from.Addr().Unmap(), to.Port()
+			about.Peer, about.PeerPort, about.LocalPort = from.Addr().Unmap(), from.Port(), to.Port()
 		}
 	}
 	buffered, _ := r.Peek(r.Buffered())

@@ -79,6 +79,7 @@ const (
 type Conn struct {
 	Peer       netip.Addr // after the PROXY protocol
 	PeerText   string     // the same
+	PeerPort   uint16     // from which it has connected
 	LocalPort  uint16     // to which the peer has connected
 	TLS        bool
 	ServerName string   // that the client has asked for (SNI), in lower case
