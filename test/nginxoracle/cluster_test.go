@@ -211,7 +211,11 @@ func startMinato(t *testing.T, c installation, objects cluster) *side {
 	policy.TakeOverClass = cmp.Or(policy.TakeOverClass, "nginx")
 	check(t, policy.AddTakeOverFlag(strings.Join(c.flags, "\n")))
 	builder := source.NewBuilder()
-	builder.Update(func(b *source.Batch) { b.Policy.IngressPolicy = policy })
+	builder.Update(func(b *source.Batch) {
+		if b.Policy.IngressPolicy = policy; c.ownPods {
+			b.Policy.IngressClass = policy.TakeOverClass
+		}
+	})
 	var read file.Objects
 	check(t, read.Parse("the case", []byte(objects.manifests)))
 	read.Fill(builder)

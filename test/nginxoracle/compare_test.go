@@ -28,6 +28,7 @@ type installation struct {
 	flags       []string          // of the controller
 	policy      model.IngressPolicy
 	settings    route.Settings
+	ownPods     bool // minato serves no other class, as in the pods that the chart makes for one
 
 	nginx      directives
 	backendTLS *tls.Config // nil: backends have a certificate of testCA for backend.test, and ask for that of the client

@@ -86,6 +86,10 @@ func TestAccessLog(t *testing.T) {
 			annotations: map[string]string{}, requests: []request{{url: "http://app.test/down"}}, lines: 1,
 			nginx: directives{http: `log_format f '` + failures + `';`, server: "access_log log f;",
 				locations: []location{{"/down", "down", ""}}}},
+		"the PROXY protocol": {keys: map[string]string{"log-format-upstream": balanced, "use-proxy-protocol": "true"},
+			requests: []request{{url: "https://app.test/", proxyHeader: "PROXY TCP4 192.0.2.1 192.0.2.2 4711 443\r\n"}},
+			lines:    1, nginx: directives{listen: "proxy_protocol", server: "access_log log f;",
+				http: `log_format f '` + balanced + `'; real_ip_header proxy_protocol; set_real_ip_from 0.0.0.0/0;`}},
 		"two attempts": {keys: map[string]string{"log-format-upstream": attempts},
 			requests: []request{{url: "http://app.test/twice"}}, lines: 1,
 			nginx: directives{server: "access_log log f;", locations: []location{{"/twice", "twice", ""}},
@@ -106,6 +110,7 @@ func TestAccessLog(t *testing.T) {
 			c.nginx.location += ingressVariables
 			both := installation{keys: c.keys, annotations: map[string]string{}, nginx: c.nginx, services: []string{"pages"},
 				manifests: ingress("broken", nil, "app.test Prefix /down down", "app.test Prefix /twice twice") + twoRefusing}
+			both.ownPods = true // so that the class decides about the PROXY protocol
 			if c.annotations != nil {
 				both.annotations = c.annotations
 			}
@@ -135,6 +140,7 @@ func TestAccessLog(t *testing.T) {
 }
 
 const (
+	balanced = "$remote_addr $remote_port $proxy_protocol_addr $ssl_protocol"
 	attempts = "$status|$upstream_status|$upstream_response_length|$upstream_connect_time|$upstream_header_time|" +
 		"$upstream_response_time"
 	failures    = attempts + "|$upstream_addr" // the order of several addresses is random

@@ -20,6 +20,11 @@ func (r *report) lookUp(name string) (value string, set bool) {
 		return r.canary(), true
 	case "is_args":
 		return r.value(name), true
+	case "remote_port":
+		if r.client == r.in.Conn.PeerText { // else a header has named the client
+			value = strconv.Itoa(int(r.in.Conn.PeerPort))
+		}
+		return value, true
 	case "https":
 		if r.in.Conn.TLS {
 			value = "on"

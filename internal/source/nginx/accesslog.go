@@ -20,7 +20,7 @@ const logVariables = "request status body_bytes_sent bytes_sent request_length r
 	"msec server_protocol server_name https content_length content_type hostname pid realip_remote_addr " +
 	"proxy_protocol_addr document_uri proxy_host proxy_upstream_name proxy_alternative_upstream_name upstream_addr " +
 	"upstream_status upstream_response_length upstream_connect_time upstream_header_time upstream_response_time " +
-	"upstream_cache_status"
+	"upstream_cache_status remote_port"
 
 var (
 	logVariable = regexp.MustCompile(`\$(?:\w+|\{\w+\})`)
