@@ -6,7 +6,7 @@
 
 {{/*
 The IngressClass .class, and the Service .name in front of the pods with the labels .selector. Optional: streams, the
-pods' ports for tcp-services and udp-services.
+pods' ports for tcp-services and udp-services; target, the target port for HTTP, which that for HTTPS follows.
 */}}
 {{- define "minato.front" -}}
 {{- $service := .values.service -}}
@@ -52,8 +52,8 @@ spec:
   ipFamilyPolicy: PreferDualStack
   selector: {{ toJson .selector }}
   ports: # the proxies have these targets even where another program has port 80 or 443 of the node
-  - {name: http, port: 80, targetPort: 10080}
-  - {name: https, port: 443, targetPort: 10443}
+  - {name: http, port: 80, targetPort: {{ .target | default 10080 }}}
+  - {name: https, port: 443, targetPort: {{ if .target }}{{ add1 .target }}{{ else }}10443{{ end }}}
   {{- range .streams }}
   - {name: {{ .name }}, port: {{ .containerPort }}, protocol: {{ .protocol }}}
   {{- end }}
