@@ -56,7 +56,8 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 // So its settings never change what another class gets.
 func (f front) soleController(s *model.Snapshot) *model.Controller {
 	for _, c := range s.Controllers {
-		if c.Placement != model.AtOwnAddress && f.ingresses.AllOf(c.Class) {
+		alone := c.Placement == model.AtOnlyAddress && len(s.Controllers) == 1 // also if an Ingress lacks its settings
+		if alone || c.Placement != model.AtOwnAddress && f.ingresses.AllOf(c.Class) {
 			return c
 		}
 	}
