@@ -34,12 +34,9 @@ func (s *Service) Clients(f Frontend, n *Node) []netip.Prefix {
 // IngressService is the Service in front of the Ingress proxies.
 var IngressService = ServiceName{Namespace: "kube-system", Name: "minato-ingress"}
 
-// ProxiesAdmit reports whether the Ingress proxies take a connection from a client. They listen on the nodes'
-// addresses, so they apply the source ranges of IngressService themselves. Nodes and pods are always admitted, because
-// the ranges are not for the ClusterIP, and masqueraded connections come from a node.
-func (s *Snapshot) ProxiesAdmit(client netip.Addr) bool { return s.FrontAdmits(IngressService, client) }
-
-// FrontAdmits is ProxiesAdmit for proxies with another Service in front.
+// FrontAdmits reports whether the Ingress proxies behind a Service take a connection from a client. They listen on the
+// nodes' addresses, so they apply its source ranges themselves. Nodes and pods are always admitted, because the ranges
+// are not for the ClusterIP, and masqueraded connections come from a node.
 func (s *Snapshot) FrontAdmits(front ServiceName, client netip.Addr) bool {
 	svc := s.Service(front)
 	if svc == nil || len(svc.SourceRanges) == 0 || Within(svc.SourceRanges, client) ||

@@ -22,7 +22,7 @@ func TestProxiesAdmitByFamily(t *testing.T) {
 				LoadBalancerAddrs: []netip.Addr{netip.MustParseAddr("203.0.113.1")},
 				SourceRanges:      []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}})
 		})
-		if got := s.ProxiesAdmit(netip.MustParseAddr(c.client)); got != c.want {
+		if got := s.FrontAdmits(IngressService, netip.MustParseAddr(c.client)); got != c.want {
 			t.Errorf("ClusterIPs %v, client %s: %t", c.clusterIPs, c.client, got)
 		}
 	}
