@@ -12,6 +12,7 @@ import (
 type question struct {
 	host, path string
 	https      bool
+	last       string   // the variable that was read last
 	assumed    []string // the variables that were read, and that another request for the same address may change
 }
 
@@ -31,11 +32,10 @@ func (q *question) value(name string) string {
 		return port
 	case "https":
 		return on
-	case "is_args", "args", "and_args": // every rewrite passes them on
-	default:
-		if !slices.Contains(q.assumed, "$"+name) {
-			q.assumed = append(q.assumed, "$"+name)
-		}
+	}
+	passedOn := name == "is_args" || name == "and_args" || name == "args" && q.last == "is_args" // by every rewrite
+	if q.last = name; !passedOn && !slices.Contains(q.assumed, "$"+name) {
+		q.assumed = append(q.assumed, "$"+name)
 	}
 	return table.PlainRequest(name)
 }
@@ -54,6 +54,16 @@ func (e *Explanation) addSnippets(q *question) {
 		e.Outcome += fmt.Sprintf("; the result depends on %s, and is that for a GET request without headers, from an "+
 			"unknown address", strings.Join(q.assumed, ", "))
 	}
+}
+
+// answerOfSnippets returns the outcome if the snippets of a class answer in place of its default backend.
+func answerOfSnippets(q *question, port *table.Port, path table.Path) (outcome string, answered bool) {
+	r := port.Lookup(table.Request{SNI: q.host, Host: q.host, Path: path}, q.value).Rule
+	if r == nil || r.Run == nil || r.Policy.Answer == nil {
+		return "", false
+	}
+	return fmt.Sprintf("status %d by %s in the ConfigMap of the class: no Ingress has a rule for host %s",
+		r.Policy.Answer.Status, r.Run.Where, q.host), true
 }
 
 // usedRule returns the rule of the table that a rule for one request was made of; nil if there is none.

@@ -98,6 +98,23 @@ func TestSnippetsProtectEveryReadingOfAPath(t *testing.T) {
 	}
 }
 
+func TestAPrefixWithASlashIsNoWayAroundALocation(t *testing.T) {
+	i := annotate(newIngress(t, "a", "x Prefix /a/ web", "x Prefix /b/ web", "x Prefix /c web", "x Prefix /d/ web"),
+		"server-snippet", "location /a { return 403; } location ~ ^/[bc] { return 410; }")
+	if got := outcomes(t, New(snapshot(i)), "/a /a/x /b /c /c/x /d"); got != "403 web/a/x 410 web/c 410 web/d" {
+		t.Error(got)
+	}
+}
+
+func TestPathsShareWhatTheyInherit(t *testing.T) {
+	i := annotate(newIngress(t, "a", "x Prefix /a web", "x Prefix /b web"), "server-snippet", "deny 192.0.2.1; break;")
+	rules := New(snapshot(i)).Port(IngressPort(false)).Host("x").AllRules()
+	if a, b := rules[0], rules[1]; a.Policy.Access == nil || a.Policy.Access != b.Policy.Access || a.Server == nil ||
+		a.Server != b.Server {
+		t.Errorf("%+v and %+v", a, b)
+	}
+}
+
 func TestSnippetsStayInTheirNamespaceUnlessHostsAreShared(t *testing.T) {
 	for shared, want := range map[bool]string{false: "b/b/x 404 404", true: "403 b/b/y b/b/y"} {
 		a := annotate(newIngress(t, "a", "(any) Prefix /a a"), "configuration-snippet", "rewrite ^/a/2 /b/y last;",
@@ -164,7 +181,7 @@ func TestExplainAndTheTextFollowSnippets(t *testing.T) {
 		"configuration-snippet", "if ($http_user_agent ~ bot) { return 403; }")))
 	for path, parts := range map[string][]string{
 		"/dav": {"location = /dav -> answer 301 to http://x/remote (Ingress default/a)", "a snippet decides"},
-		"/old": {"as /new", "the query is ?a=b", "depends on $http_user_agent"},
+		"/old": {"as /new", "the query is ?a=b", "depends on $http_user_agent, and"},
 	} {
 		for _, want := range parts {
 			if got := p.Explain("x", path, false).String(); !strings.Contains(got, want) {

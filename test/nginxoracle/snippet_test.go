@@ -80,7 +80,7 @@ func TestSnippetHeadersOfRequests(t *testing.T) {
 		proxy_set_header X-First $first; proxy_set_header X-Copy $http_x_tenant; proxy_set_header Accept-Encoding "";
 		proxy_set_header X-Line "$request|$https|$content_type";`,
 		ask("/a?b", "200", "X-Remote-User: admin", "X-Tenant: two", "Accept-Encoding: gzip"),
-		ask("/", "200", "X-Chain: a, b")))
+		ask("/", "200", "X-Chain: a, b"), ask("/", "200", "Connection: X-Tenant")))
 }
 
 func TestSnippetLocations(t *testing.T) {

@@ -33,6 +33,9 @@ func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.R
 func changeInput(x *exchange) bool {
 	if s := x.policy.Snippet; s != nil {
 		for _, change := range s.Input {
+			if x.in.Header.Lists("Connection", change.Name) { // the client would have the new value removed
+				x.in.Header.Del("Connection")
+			}
 			replaceField(&x.in.Header, change.Name, change.Value.Expand(x.variable))
 		}
 	}

@@ -15,6 +15,14 @@ type serverKey struct {
 	class       *model.Controller
 }
 
+// heirKey is equal for the rules that inherit the same, so that the work does not grow with paths times directives.
+type heirKey struct {
+	of                  *model.Ingress
+	snippet             *model.Snippet
+	headers             int
+	noAccess, ownAccess bool
+}
+
 // addSnippets gives each rule the server-snippet of the oldest Ingress that has one, and the snippets of its class.
 // Outside of classes that were taken over, the rules of a younger Ingress also get its own.
 func (h *host) addSnippets(rules []claimedRule) {
@@ -46,12 +54,21 @@ func (h *host) addSnippets(rules []claimedRule) {
 		}
 		return servers[key]
 	}
+	heirs := map[heirKey]*rule{}
 	for _, r := range h.all() {
-		if !r.Passthrough {
-			r.Scope = h.scope(r.of)
-			h.reportClosed(r.of, r.Policy.Snippet)
-			r.inherit(serverOf(r))
+		if r.Passthrough {
+			continue
 		}
+		p := r.Policy
+		key := heirKey{r.of, p.Snippet, len(p.ResponseHeaders), p.Access == nil, p.Access == r.of.Policy.Access}
+		if first := heirs[key]; first == nil {
+			h.reportClosed(r.of, p.Snippet)
+			r.inherit(serverOf(r))
+			heirs[key] = r
+		} else if first.Policy.Snippet != p.Snippet {
+			r.inheritLike(first)
+		}
+		r.Scope = h.scope(r.of)
 	}
 	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r claimedRule) bool { return r.ingress.Protection.Hosts }) {
 		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))
@@ -138,6 +155,15 @@ func (r *rule) inherit(server *table.Rule) {
 		default:
 			p.ResponseHeaders = model.InheritHeaders(outer.Headers, p.ResponseHeaders)
 		}
+	})
+}
+
+func (r *rule) inheritLike(other *rule) {
+	r.Server = other.Server
+	r.changePolicy(func(p *model.RoutePolicy) {
+		o := other.Policy
+		p.Snippet, p.ResponseHeaders, p.Access = o.Snippet, o.ResponseHeaders, o.Access
+		p.Unlogged = p.Unlogged || o.Snippet.Unlogged
 	})
 }
 

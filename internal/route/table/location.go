@@ -26,8 +26,11 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 		}
 	}
 	best := place{rule: rule}
-	if rule != nil && rule.Type != model.PathRegex && rule.Type != model.PathStart && rule.Path == path {
-		return best, nil // a Prefix is also an exact location
+	if rule != nil && rule.Path == path && (rule.Type == model.PathExact || rule.Type == model.PathPrefix) {
+		if rule.Type == model.PathExact || !strings.HasSuffix(rule.Written, "/") {
+			return best, nil // ingress-nginx also makes an exact location of a Prefix
+		}
+		rule = nil // for nginx, "/a/" is not for "/a"
 	}
 	if longest != nil && beats(longest, rule) {
 		if best = (place{location: longest}); longest.NoRegex {
