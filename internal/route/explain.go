@@ -40,6 +40,9 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", host)
 		if r := port.Fallback; r != nil {
 			e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s", r.Pool(), host)
+			if outcome, answered := answerOfSnippets(&question{host: host, path: path, https: https}, port, parsed); answered {
+				e.Outcome = outcome
+			}
 		}
 		e.Advice = ingress.Unserved(p.snapshot, host)
 		return e

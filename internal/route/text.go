@@ -45,6 +45,9 @@ func (p *Plan) WriteText(w io.Writer) error {
 func (p *Plan) writeHosts(b *strings.Builder, indent string) {
 	for _, h := range p.Hosts() {
 		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(h.Name, "(any)"), tlsText(h))
+		if s := h.Server; s != nil && len(h.AllRules()) == 0 {
+			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, s.Policy.Snippet, s.Source)
+		}
 		for _, r := range h.AllRules() {
 			fmt.Fprintf(b, "%s  %s\n", indent, strings.Join(append([]string{r.String()}, Attributes(h, r)...), " "))
 		}
