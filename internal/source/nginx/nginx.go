@@ -71,8 +71,8 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 	r.cors()
 	r.limits()
 	r.access()
-	r.snippets()
 	r.Policy.Unlogged = !r.flagOr("enable-access-log", true)
+	r.snippets()
 	return r.Settings
 }
 
