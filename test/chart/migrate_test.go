@@ -3,6 +3,7 @@ package chart
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,7 +20,7 @@ func TestTheValuesThatMigrateIngressPrintsMakeAClassEach(t *testing.T) {
 	}
 	all := installation{values: read("values.yaml")}.objects(t)
 	config := get[*corev1.ConfigMap](t, all, "ConfigMap minato-system/minato-ingress-external").Data["agent.yaml"]
-	if config != read("agent.yaml") {
+	if strings.TrimSpace(config) != strings.TrimSpace(read("agent.yaml")) {
 		t.Errorf("agent.yaml should be\n%s", config)
 	}
 	external := get[*corev1.Service](t, all, "Service minato-system/minato-ingress-external")

@@ -65,8 +65,7 @@ func (s *successor) check(name string) ControllerCheck {
 			strings.Join(settings.Ignored, ", "))
 	}
 	for _, f := range s.Flags {
-		if strings.Contains(f.Value, "$(") && (f.Name == "configmap" || slices.Contains(s.config.Flags,
-			"--"+f.Name+"="+f.Value)) {
+		if strings.Contains(f.Value, "$(") && slices.Contains(s.config.Flags, "--"+f.Name+"="+f.Value) {
 			c.differf("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
 		}
 	}
@@ -86,7 +85,13 @@ func (s *successor) checkServices(c *ControllerCheck) {
 			c.hintf("the values lack these annotations of Service %s, which keeps its address and its names: %s", old.Name,
 				strings.Join(old.Exclusive, ", "))
 		}
-		if odd := s.oddPorts(old.Ports); n == 0 && odd != "" {
+		crossed := func(p installation.Port) bool {
+			return !p.UDP && (p.Number == 80 && p.Target != s.HTTPPort || p.Number == 443 && p.Target != s.HTTPSPort)
+		}
+		if slices.ContainsFunc(old.Ports, crossed) {
+			c.differf("Service %s does not lead port 80 to HTTP and port 443 to HTTPS, as the chart's Service does; its load "+
+				"balancer probably terminates TLS", old.Name)
+		} else if odd := s.oddPorts(old.Ports); n == 0 && odd != "" {
 			c.hintf("only Service %s has these ports, and not the one of the values: %s", old.Name, odd)
 		}
 	}

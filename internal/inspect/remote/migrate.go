@@ -145,10 +145,12 @@ func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck 
 				c.add(Differs, fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
 					"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.title()))
 			}
+		case len(s.Classes) == 0:
+			c.add(Differs, s.title()+" serves it, but has no class that minato could take over; give both an IngressClass")
 		case !served && i.Class != "" && !slices.Contains(s.Classes, i.Class):
 			c.add(Differs, fmt.Sprintf("%s serves it, but minato takes the annotation kubernetes.io/ingress.class for the "+
 				"IngressClass of that name; remove the annotation, and set spec.ingressClassName to %s", s.title(),
-				append(s.Classes, "a class of its own")[0]))
+				s.mainClass()))
 		default:
 			m.judge(&c, i.Name, s)
 		}

@@ -38,6 +38,8 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	name, named := m.chosen.ConfigMapOf(s.mainClass())
 	switch {
 	case named:
+	case strings.Contains(c.Flag("configmap"), "$"): // "none" could drop its protection
+		s.unread = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
 	case c.Workload != "":
 		name, _ = model.ParseObjectName(c.Flag("configmap")) // with an invalid name, ingress-nginx finds none either
 	default: // minato looks for it
@@ -49,7 +51,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	if c.Workload == "" {
 		m.AssumeService(c, name)
 	}
-	if named || c.Workload != "" {
+	if named || c.Workload != "" && s.unread == "" {
 		s.config.ConfigMap = "none"
 	}
 	var data map[string]string
