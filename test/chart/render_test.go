@@ -112,7 +112,8 @@ func newCluster(t *testing.T, documents []string) cluster {
 		}
 		all = append(all, object)
 	}
-	lists := map[schema.GroupVersionResource]string{{Version: "v1", Resource: "nodes"}: "NodeList"}
+	lists := map[schema.GroupVersionResource]string{{Version: "v1", Resource: "nodes"}: "NodeList",
+		{Version: "v1", Resource: "namespaces"}: "NamespaceList"}
 	return cluster{fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists, all...)}
 }
 

@@ -118,3 +118,15 @@ func TestMistakesInAClassAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestAClassWithAMovedAddressCannotBeRemoved(t *testing.T) {
+	cluster := []string{object("apps/v1", "Deployment", "minato-system/minato-ingress-nginx", "spec: {}"),
+		"{apiVersion: v1, kind: Namespace, metadata: {name: edge, labels: {used-by.minato.io/nginx: 'true', a: b}}}"}
+	for values, refused := range map[string]bool{takenOver: false, "": true,
+		"ingress: {enabled: false, classes: {nginx: {}}}": true} {
+		_, err := installation{values: values, cluster: cluster}.files(t)
+		if refused != (err != nil) || refused && !strings.Contains(err.Error(), "--revert ingress") {
+			t.Errorf("with %q: %v", values, err)
+		}
+	}
+}

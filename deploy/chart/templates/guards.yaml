@@ -30,6 +30,16 @@
   {{- fail "minato-dns answers the cluster's DNS because of dns.serve; keep that value, or remove the Deployment's annotation minato.io/served-by-chart" -}}
 {{- end -}}
 
+{{- range (lookup "v1" "Namespace" "" "").items -}}
+  {{- range $label, $_ := .metadata.labels -}}
+    {{- $class := trimPrefix "used-by.minato.io/" $label -}}
+    {{- $kept := and $.Values.ingress.enabled (kindIs "map" (index ($.Values.ingress.classes | default dict) $class)) -}}
+    {{- if and (ne $class $label) (not $kept) (lookup "apps/v1" "Deployment" $namespace (ternary "minato-ingress" (print "minato-ingress-" $class) (eq $class "minato"))) -}}
+      {{- fail (printf "the address of ingress-nginx leads to the pods of class %s; keep that class until `minato migrate cluster --revert ingress` has run" $class) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
 {{- $installed := lookup "v1" "ConfigMap" $namespace "minato-agent" -}}
 {{- if and $installed (not (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $installed)) -}}
   {{- $config := include "minato.agentConfig" . | fromYaml -}}
