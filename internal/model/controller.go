@@ -50,8 +50,9 @@ type ControllerFlags struct {
 	DefaultBackend           ServiceName // answers requests without a rule, and errors
 	TCPServices, UDPServices ObjectName  // ConfigMaps
 	SSLPassthrough           bool
-	NoExternalNames          bool // Services of type ExternalName are no backends
-	NoValidation             bool // it accepts any characters in annotations
+	NoExternalNames          bool        // Services of type ExternalName are no backends
+	NoValidation             bool        // it accepts any characters in annotations
+	PublishService           ServiceName // see Controller.Front
 	PublishAddresses         []string
 
 	WithoutClass      bool   // it also serves the Ingresses that have no class

@@ -63,7 +63,7 @@ func (g *Global) readFlags(args []string) {
 	f, m := &g.Flags, &g.Flags.Metrics
 	objects := map[string]*model.ObjectName{"default-ssl-certificate": &f.DefaultCertificate,
 		"default-backend-service": &f.DefaultBackend, "tcp-services-configmap": &f.TCPServices,
-		"udp-services-configmap": &f.UDPServices}
+		"udp-services-configmap": &f.UDPServices, "publish-service": &f.PublishService}
 	perHost, validates := true, true
 	booleans := map[string]*bool{"enable-ssl-passthrough": &f.SSLPassthrough, "disable-catch-all": &f.NoCatchAll,
 		"disable-svc-external-name": &f.NoExternalNames, "watch-ingress-without-class": &f.WithoutClass,
