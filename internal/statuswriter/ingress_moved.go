@@ -1,0 +1,123 @@
+package statuswriter
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"minato/internal/model"
+)
+
+// MovedComponent is the name under which a MovedWriter reports; it belongs to no node.
+const MovedComponent = "moved addresses"
+
+// MovedWriter leads the Services of ingress-nginx to the Ingress pods, after `minato migrate cluster` has moved them.
+// A selector cannot reach into another namespace. So that command gives each Service EndpointSlices whose manager is
+// the name of Front, and the writer copies the endpoints of Front into them. It creates and deletes nothing.
+type MovedWriter struct {
+	API
+	Front model.ServiceName // the Service of the pods themselves
+}
+
+// Run writes until ctx ends, and then returns nil.
+func (w MovedWriter) Run(ctx context.Context) error {
+	var last *model.Snapshot
+	moved := map[model.ServiceName]bool{}
+	return w.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+		if len(s.Controllers) == 0 {
+			return 0
+		}
+		for _, c := range model.Diff(last, s).Services {
+			if delete(moved, c.Name); hasSliceOf(c.New, w.Front.Name) {
+				moved[c.Name] = true
+			}
+		}
+		last = s
+		var errs []error
+		for name := range moved {
+			// Anybody can make such a slice in a namespace of their own.
+			if slices.ContainsFunc(s.Controllers,
+				func(c *model.Controller) bool { return c.Front().Namespace == name.Namespace }) {
+				errs = append(errs, w.follow(ctx, s.Service(name), s.Service(w.Front)))
+			}
+		}
+		err := errors.Join(errs...)
+		if ctx.Err() != nil {
+			return 0
+		}
+		if w.Board.Report("", MovedComponent, s.Revision, err); err != nil {
+			w.Log.Warn("cannot lead a Service of ingress-nginx to these pods; trying again", "error", err)
+			return retryAfter
+		}
+		return 0
+	})
+}
+
+// hasSliceOf reports whether a Service, which may be nil, has an EndpointSlice of a manager.
+func hasSliceOf(svc *model.Service, manager string) bool {
+	return svc != nil &&
+		slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.ManagedBy == manager })
+}
+
+// follow writes the slices of a moved Service that differ from the front. Without a front, they stay as they are.
+func (w MovedWriter) follow(ctx context.Context, moved, front *model.Service) (err error) {
+	for _, slice := range moved.Slices {
+		if front == nil || slice.ManagedBy != w.Front.Name {
+			continue
+		}
+		want := endpointsIn(slice.IPv6, front.Slices...)
+		if reflect.DeepEqual(want, endpointsIn(slice.IPv6, slice)) {
+			continue
+		}
+		// A revert takes a slice back by its label. The test keeps a late write from undoing that.
+		label := "/metadata/labels/" + strings.ReplaceAll(discoveryv1.LabelManagedBy, "/", "~1")
+		endpoints, _ := json.Marshal(want) // objects of the API can always be encoded
+		patch := fmt.Appendf(nil, `[{"op":"test","path":%q,"value":%q},{"op":"add","path":"/endpoints","value":%s}]`,
+			label, w.Front.Name, endpoints)
+		_, failure := w.Client.DiscoveryV1().EndpointSlices(moved.Name.Namespace).Patch(ctx, slice.Name,
+			types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: frontManager})
+		if failure != nil && !apierrors.IsNotFound(failure) {
+			err = errors.Join(err, fmt.Errorf("write EndpointSlice %s/%s: %w", moved.Name.Namespace, slice.Name, failure))
+		}
+	}
+	return err
+}
+
+// endpointsIn returns the endpoints of one IP family, each once, in the order of their addresses.
+func endpointsIn(ipv6 bool, from ...*model.BackendSlice) []discoveryv1.Endpoint {
+	var backends []model.Backend
+	for _, slice := range from {
+		if slice.IPv6 == ipv6 {
+			backends = append(backends, slice.Backends...)
+		}
+	}
+	slices.SortStableFunc(backends, func(a, b model.Backend) int { return a.Addr.Addr().Compare(b.Addr.Addr()) })
+	all := []discoveryv1.Endpoint{}
+	for _, b := range slices.CompactFunc(backends,
+		func(a, b model.Backend) bool { return a.Addr.Addr() == b.Addr.Addr() }) {
+		e := discoveryv1.Endpoint{Addresses: []string{b.Addr.Addr().String()},
+			Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating}}
+		if b.NodeName != "" {
+			e.NodeName = &b.NodeName
+		}
+		if b.Zone != "" {
+			e.Zone = &b.Zone
+		}
+		if namespace, name, ok := strings.Cut(b.Target, "/"); ok {
+			e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
+		}
+		all = append(all, e)
+	}
+	return all
+}
