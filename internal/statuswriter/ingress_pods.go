@@ -80,9 +80,10 @@ const (
 
 // podsState is what an IngressWriter remembers with IngressPods.
 type podsState struct {
-	owned    map[model.IngressName]*ownedStatus // of the Ingresses that are served here
-	yielding bool                               // to agents
-	lostAt   time.Time                          // since when the pods have no address; zero: they have one
+	owned        map[model.IngressName]*ownedStatus // of the Ingresses that are served here
+	yielding     bool                               // to agents
+	predecessors predecessors
+	lostAt       time.Time // since when the pods have no address; zero: they have one
 }
 
 // ownedStatus is the status that the pods have given to an Ingress.
@@ -111,15 +112,16 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 	}
 	// The status stays for a moment without an address, so that a rollout with host ports does not empty it.
 	wait := max(w.cfg.Settle-time.Since(w.pods.lostAt), 0)
-	if want.empty() && wait == 0 {
+	kept, recheck := w.pods.predecessors.statuses(s, front)
+	if want.empty() && wait == 0 && len(kept) == 0 {
 		nowhere = fmt.Sprintf("it has no address, because Service %s has none; see `kubectl -n %s describe service %s`",
 			front, front.Namespace, front.Name)
 	}
-	state := ingressState{w.plan.Version(), fmt.Sprint(want, yield, nowhere)}
+	state := ingressState{w.plan.Version(), fmt.Sprint(want, kept, recheck > 0, yield, nowhere)}
 	if state == w.written && !due {
 		return 0, nil // only endpoints have changed
 	}
-	w.written, w.pods.yielding, again = ingressState{}, yield, wait
+	w.written, w.pods.yielding, again = ingressState{}, yield, earlier(wait, recheck)
 	var errs []error
 	owned := map[model.IngressName]*ownedStatus{}
 	for i := range s.Ingresses() {
@@ -133,13 +135,13 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 				owned[i.Name] = o
 				errs = append(errs, w.writeStatus(ctx, i, ingressStatus{}))
 			}
-		case wait > 0, yield && writtenByAgents(s, i):
+		case wait > 0, yield && writtenByAgents(s, i), kept.leftAlone(i):
 			owned[i.Name] = o
 		default:
 			owned[i.Name] = o
 			status := published(i)
 			if status.empty() {
-				status = want
+				status = kept.or(i, want)
 			}
 			pause, err := w.claim(ctx, i, o, status)
 			again, errs = earlier(again, pause), append(errs, err)

@@ -76,7 +76,8 @@ func (p *Process) waitsForKubeProxy(c report.Component) bool {
 }
 
 func isLeaderWork(component string) bool {
-	return component == statuswriter.Component || component == statuswriter.IngressComponent
+	return component == statuswriter.Component || component == statuswriter.IngressComponent ||
+		component == statuswriter.MovedComponent
 }
 
 // addresses lists those for which the node is chosen, and with all also the others.
