@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,7 +36,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 			"those from before. It undoes a move that fails. After an interruption, run the same command again.\n" +
 			"Exit code 0: nothing blocks the move, or it is done; 1: something blocks it, or it failed.",
 		Example: "  minato migrate cluster\n  minato migrate cluster --switch proxy,dns\n" +
-			"  minato migrate cluster --revert proxy,dns",
+			"  minato migrate cluster --switch ingress\n  minato migrate cluster --revert proxy,dns",
 		Args: cobra.NoArgs,
 		RunE: CleansUp(func(c *cobra.Command, _ []string) error {
 			if err := m.checkFlags(c); err != nil {
@@ -45,8 +46,10 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 		}),
 	}
 	f := c.Flags()
-	f.Var(movedComponents(&m.switched), "switch", "move these components to minato: proxy, dns")
-	f.Var(movedComponents(&m.reverted), "revert", "give these components back to kube-proxy and CoreDNS: proxy, dns")
+	f.Var(movedComponents(&m.switched), "switch", "move these components to minato: proxy, dns, ingress")
+	f.Var(movedComponents(&m.reverted), "revert",
+		"give these components back to kube-proxy, CoreDNS and ingress-nginx: proxy, dns, ingress")
+	f.StringSliceVar(&m.Classes, "class", nil, "move only these classes of Ingresses (default: all that are taken over)")
 	f.StringVar(&m.Node, "node", "", "move this node first (default: a worker)")
 	f.StringVar(&m.Image, "image", "", "image of minato-agent for the temporary pods (default: the installed one)")
 	f.BoolVar(&m.Force, "force", false, "move although the report has findings that block")
@@ -59,7 +62,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 	}), "timeout", "how long one step may take before the move is undone")
 	for _, name := range []string{"switch", "revert"} {
 		_ = c.RegisterFlagCompletionFunc(name,
-			cobra.FixedCompletions([]string{"proxy,dns", "proxy", "dns"}, cobra.ShellCompDirectiveNoFileComp))
+			cobra.FixedCompletions([]string{"proxy,dns", "proxy", "dns", "ingress"}, cobra.ShellCompDirectiveNoFileComp))
 	}
 	o.TargetFlags(c, &m.target, "use")
 	outputFlag(c, &m.output)
@@ -72,15 +75,13 @@ func movedComponents(field *[]survey.Component) *value {
 	return &value{"stringSlice", "", func(text string) error {
 		return AddList(field, text, func(word string) (survey.Component, error) {
 			switch c := survey.Component(word); c {
-			case survey.Proxy, survey.DNS:
+			case survey.Proxy, survey.DNS, survey.Ingress:
 				return c, nil
 			case survey.LoadBalancer:
 				return "", errors.New(`load balancers are moved by hand; see "Move a cluster from MetalLB" in ` +
 					"docs/loadbalancer.md")
-			case survey.Ingress:
-				return "", errors.New("an Ingress is moved by its class; see `minato migrate ingress` and docs/ingress.md")
 			}
-			return "", errors.New("must be proxy, dns or proxy,dns")
+			return "", errors.New("must be proxy, dns or ingress, or a list of them")
 		})
 	}}
 }
@@ -100,6 +101,12 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 			}
 		}
 	}
+	switch given := c.Flags().Changed("class"); {
+	case given && !slices.Contains(m.Components, survey.Ingress):
+		return errors.New("--class has no effect without --switch ingress or --revert ingress")
+	case given && len(m.Classes) == 0:
+		return errors.New("--class needs the name of a class")
+	}
 	return nil
 }
 
@@ -114,6 +121,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		return err
 	}
 	if m.Progress = progress; !m.skipVerify {
+		m.Ask = move.ThroughAPI(api, m.Client)
 		m.StartProbes = func(ctx context.Context, image string, nodes []string) (move.Prober, error) {
 			return verify.Start(ctx, verify.Config{REST: api, Image: image, Nodes: nodes})
 		}

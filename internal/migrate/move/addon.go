@@ -27,7 +27,7 @@ func (m *mover) addonDisabled(component survey.Component) bool {
 // between, enabling restores it exactly. An add-on that somebody else has disabled stays so: Kubespray, for example,
 // installs a CoreDNS of its own.
 func (m *mover) disableAddon(ctx context.Context, component survey.Component, disabled bool) error {
-	if _, possible := m.kubeadmConfig(); !possible {
+	if _, possible := m.kubeadmConfig(); !possible || component == survey.Ingress {
 		return nil
 	}
 	addon := string(component)

@@ -31,6 +31,10 @@ func (e finalError) Unwrap() error { return e.error }
 
 // retry repeats a step until it succeeds, or for Timeout. It serves for waiting too: the error says what is missing.
 func (m *mover) retry(ctx context.Context, action string, step func() error) error {
+	return retryFor(ctx, m, m.Timeout, action, step)
+}
+
+func retryFor(ctx context.Context, m *mover, timeout time.Duration, action string, step func() error) error {
 	start := time.Now()
 	for said := start; ; {
 		err := step()
@@ -40,8 +44,8 @@ func (m *mover) retry(ctx context.Context, action string, step func() error) err
 		case errors.As(err, &finalError{}), apierrors.IsForbidden(err), apierrors.IsUnauthorized(err),
 			apierrors.IsInvalid(err), apierrors.IsNotFound(err):
 			return fmt.Errorf("%s: %w", action, err)
-		case time.Since(start) >= m.Timeout:
-			return fmt.Errorf("%s: after %s, %w", action, m.Timeout, err)
+		case time.Since(start) >= timeout:
+			return fmt.Errorf("%s: after %s, %w", action, timeout, err)
 		case time.Since(said) >= sayEvery:
 			m.say("  %s: %v", action, err)
 			said = time.Now()
@@ -132,6 +136,14 @@ func notReady(p *corev1.Pod) error {
 		}
 	}
 	return fmt.Errorf("pod %s/%s is not ready", p.Namespace, p.Name)
+}
+
+// disown gives up the fields that this package has written. While it owns one, Helm cannot change it.
+func disown[T metav1.Object](o T) error {
+	o.SetManagedFields(slices.DeleteFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
+		return f.Manager == ownName
+	}))
+	return nil
 }
 
 // beforeAnnotation holds the values that an object had before this package changed it.

@@ -14,25 +14,36 @@ import (
 	"minato/internal/migrate/survey"
 )
 
-// podsOf returns the pods of a Deployment on nodes that are Ready; the others may never end. The selector of CoreDNS
-// also matches minato's pods, so those are left out.
-func (d dns) podsOf(ctx context.Context, o *appsv1.Deployment) ([]corev1.Pod, error) {
-	pods, err := d.pods(ctx, o.Namespace, o.Spec.Selector, "")
+// deployments starts and stops pods.
+type deployments struct{ *mover }
+
+// livePods returns the pods of a workload on nodes that are Ready; the others may never end.
+func (d deployments) livePods(ctx context.Context, namespace string, of *metav1.LabelSelector) ([]corev1.Pod, error) {
+	pods, err := d.pods(ctx, namespace, of, "")
 	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
-		return (p.Labels[survey.NameLabel] == survey.DNSName) != (o.Name == survey.DNSName) ||
-			slices.ContainsFunc(d.cluster.Nodes, func(n corev1.Node) bool {
-				return n.Name == p.Spec.NodeName && !survey.Ready(&n)
-			})
+		return p.Labels[placeholderLabel] != "" || slices.ContainsFunc(d.cluster.Nodes, func(n corev1.Node) bool {
+			return n.Name == p.Spec.NodeName && !survey.Ready(&n)
+		})
 	}), err
 }
 
-func (d dns) editDeployment(ctx context.Context, o *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
+// podsOf returns the live pods of a Deployment. The selector of CoreDNS also matches minato's pods, so those are left
+// out.
+func (d deployments) podsOf(ctx context.Context, o *appsv1.Deployment) ([]corev1.Pod, error) {
+	pods, err := d.livePods(ctx, o.Namespace, o.Spec.Selector)
+	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
+		return (p.Labels[survey.NameLabel] == survey.DNSName) != (o.Name == survey.DNSName)
+	}), err
+}
+
+func (d deployments) editDeployment(ctx context.Context, o *appsv1.Deployment,
+	change func(*appsv1.Deployment) error) error {
 	_, err := edit(ctx, d.mover, d.Client.AppsV1().Deployments(o.Namespace), o.Name, change)
 	return err
 }
 
 // rollOut changes a Deployment, and waits until its pods follow.
-func (d dns) rollOut(ctx context.Context, o *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
+func (d deployments) rollOut(ctx context.Context, o *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
 	if err := d.editDeployment(ctx, o, change); err != nil {
 		return err
 	}
@@ -42,7 +53,7 @@ func (d dns) rollOut(ctx context.Context, o *appsv1.Deployment, change func(*app
 
 // awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
 // gets queries.
-func (d dns) awaitRollout(ctx context.Context, o *appsv1.Deployment) (pod *corev1.Pod, err error) {
+func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (pod *corev1.Pod, err error) {
 	err = d.retry(ctx, "wait for Deployment "+o.Name, func() error {
 		now, err := d.Client.AppsV1().Deployments(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
 		if err != nil {
@@ -67,15 +78,8 @@ func (d dns) awaitRollout(ctx context.Context, o *appsv1.Deployment) (pod *corev
 }
 
 // scaleToZero stops a Deployment, and waits until its pods are gone.
-func (d dns) scaleToZero(ctx context.Context, o *appsv1.Deployment) error {
-	err := d.editDeployment(ctx, o, func(o *appsv1.Deployment) error {
-		if n := survey.Replicas(o); n > 0 {
-			rememberReplicas(o, n)
-			o.Spec.Replicas = ptr.To[int32](0)
-		}
-		return nil
-	})
-	if err != nil {
+func (d deployments) scaleToZero(ctx context.Context, o *appsv1.Deployment) error {
+	if err := d.editDeployment(ctx, o, removeReplicas); err != nil {
 		return err
 	}
 	return d.retry(ctx, "stop Deployment "+o.Name, func() error {
@@ -85,4 +89,12 @@ func (d dns) scaleToZero(ctx context.Context, o *appsv1.Deployment) error {
 		}
 		return err
 	})
+}
+
+func removeReplicas(o *appsv1.Deployment) error {
+	if n := survey.Replicas(o); n > 0 {
+		rememberReplicas(o, n)
+		o.Spec.Replicas = ptr.To[int32](0)
+	}
+	return nil
 }

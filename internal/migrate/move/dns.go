@@ -22,13 +22,13 @@ const defaultReplicas = 2
 // dns moves the queries of the cluster between CoreDNS and minato's pods. Pods leave the Service by terminating, and
 // never by losing their label: proxies drop the answers of an endpoint that has vanished.
 type dns struct {
-	*mover
+	deployments
 	coreDNS []*appsv1.Deployment
 	own     *appsv1.Deployment // nil if it is not installed
 }
 
 func (m *mover) planDNS() (plan, error) {
-	d := dns{m, m.cluster.CoreDNS(), m.cluster.MinatoDNS()}
+	d := dns{deployments{m}, m.cluster.CoreDNS(), m.cluster.MinatoDNS()}
 	p := plan{try: d.tryMinato, route: d.route}
 	switch {
 	case m.Direction == Switch &&
@@ -114,13 +114,7 @@ func (d dns) stopMinato(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	// While this package owns the field replicas, Helm cannot change it.
-	return d.editDeployment(ctx, d.own, func(o *appsv1.Deployment) error {
-		o.ManagedFields = slices.DeleteFunc(o.ManagedFields, func(f metav1.ManagedFieldsEntry) bool {
-			return f.Manager == ownName
-		})
-		return nil
-	})
+	return d.editDeployment(ctx, d.own, disown)
 }
 
 // tryCoreDNS starts one pod of CoreDNS, and verifies it.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -15,15 +14,17 @@ import (
 )
 
 // imageKey is the key of the journal that has minato's image, for a revert after minato was uninstalled. The other
-// keys are components.
+// keys are those of survey.JournalKey.
 const imageKey = "image"
 
 // entry records the state before a move, until the move is finished or undone. The values that a revert restores are
 // not here but in annotations, which change in the same write as their object.
 type entry struct {
 	Direction     Direction          `json:"direction"`
-	Components    []survey.Component `json:"components"` // of the whole run, for the advice how to continue it
-	Nodes         []string           `json:"nodes"`      // of the probes; the first one moves first
+	Components    []survey.Component `json:"components"`        // of the whole run, for the advice how to continue it
+	Classes       []string           `json:"classes,omitempty"` // the same
+	Answers       map[string]int     `json:"answers,omitempty"` // of the HTTP proxy before the move, by URL
+	Nodes         []string           `json:"nodes"`             // of the probes; the first one moves first
 	Before        *verify.Report     `json:"before,omitempty"`
 	FromServed    bool               `json:"fromServed"`
 	ToServed      bool               `json:"toServed"`
@@ -39,42 +40,35 @@ func (m *mover) journal() map[string]string {
 }
 
 // begin returns the entry of an interrupted move in the same direction, or else writes a new one.
-func (m *mover) begin(ctx context.Context, component survey.Component, p plan) (*entry, error) {
-	e := &entry{}
-	if json.Unmarshal([]byte(m.journal()[string(component)]), e) == nil && e.Direction == m.Direction {
-		m.say("%s: continuing an interrupted move", component)
+func (m *mover) begin(ctx context.Context, part part, p plan) (*entry, error) {
+	e, key := &entry{}, survey.JournalKey(part.component, part.class)
+	if json.Unmarshal([]byte(m.journal()[key]), e) == nil && e.Direction == m.Direction {
+		m.say("%s: continuing an interrupted move", part)
 	} else {
 		e = &entry{
 			Direction: m.Direction, FromServed: p.from.serves, ToServed: p.to.serves, Agents: p.agents,
-			AddonDisabled: m.addonDisabled(component),
+			AddonDisabled: m.addonDisabled(part.component),
 		}
 	}
-	e.Components = m.Components
-	nodes, err := m.probeNodes(e.Nodes)
-	if err != nil {
+	e.Components, e.Classes = m.Components, m.Classes
+	if err := p.record(ctx, e); err != nil {
 		return nil, err
-	}
-	if e.Before == nil || !slices.Equal(nodes, e.Nodes) {
-		e.Nodes = nodes
-		if e.Before, err = m.baseline(ctx, nodes); err != nil {
-			return nil, err
-		}
 	}
 	text, err := json.Marshal(e)
 	if err != nil {
 		return nil, fmt.Errorf("encode the journal: %w", err)
 	}
 	return e, m.editJournal(ctx, func(data map[string]string) {
-		if data[string(component)] = string(text); component == survey.Proxy {
+		if data[key] = string(text); part.component == survey.Proxy {
 			data[imageKey] = m.image()
 		}
 	})
 }
 
-// end removes the entry of a component.
-func (m *mover) end(ctx context.Context, component survey.Component, reverted bool) error {
+// end removes the entry of a part.
+func (m *mover) end(ctx context.Context, part part, reverted bool) error {
 	return m.editJournal(ctx, func(data map[string]string) {
-		if delete(data, string(component)); reverted && component == survey.Proxy {
+		if delete(data, survey.JournalKey(part.component, part.class)); reverted && part.component == survey.Proxy {
 			delete(data, imageKey)
 		}
 	})

@@ -1,5 +1,5 @@
-// Package move switches the components of a cluster from kube-proxy and CoreDNS to minato, and back. See
-// docs/migrate.md.
+// Package move switches the components of a cluster from kube-proxy, CoreDNS and ingress-nginx to minato, and back.
+// See docs/migrate.md.
 //
 // A move starts the new program before it stops the old one, so every state on the way has one that works. Each step
 // describes a state and can be repeated. An interrupted move is therefore continued by running all steps again, or
@@ -35,14 +35,17 @@ const (
 type Config struct {
 	Client     kubernetes.Interface
 	Direction  Direction
-	Components []survey.Component // survey.Proxy, survey.DNS or both
+	Components []survey.Component // survey.Proxy, survey.DNS and survey.Ingress
+	Classes    []string           // of Ingresses; by default all that minato's pods take over
 	Node       string             // moves first; by default a worker
 	Image      string             // of the temporary pods; by default that of the installation
 	Force      bool               // go on in spite of findings that block
 	Timeout    time.Duration      // of each wait
 	// StartProbes starts the pods that verify a move. If it is nil, nothing is verified.
 	StartProbes func(ctx context.Context, image string, nodes []string) (Prober, error)
-	Progress    io.Writer
+	// Ask sends the requests that verify a move of Ingresses. If it is nil, that is not verified.
+	Ask      Asker
+	Progress io.Writer
 }
 
 // mover carries out one run.
@@ -62,9 +65,22 @@ type program struct {
 	start, stop func(context.Context) error
 }
 
-// plan has the steps of one component.
+// part is moved as a whole: a component, or one class of Ingresses.
+type part struct {
+	component survey.Component
+	class     string
+}
+
+func (p part) String() string { return strings.TrimSpace(string(p.component) + " " + p.class) }
+
+// plan has the steps of one part.
 type plan struct {
 	from, to program
+	// record puts the results of the probes before the move into an entry, and verify compares new ones with them.
+	record func(context.Context, *entry) error
+	verify func(ctx context.Context, e *entry, what string) error
+	// down says that minato's pods cannot take the work back.
+	down bool
 	// try moves one node or pod, and verifies it.
 	try func(context.Context, *entry) error
 	// agents has the routes of the DNS Services that lead to the agents. route sets these, and points all other DNS
@@ -77,12 +93,13 @@ type plan struct {
 // nothing is undone.
 func Run(ctx context.Context, cfg Config) error {
 	m := &mover{Config: cfg}
-	order := []survey.Component{survey.Proxy, survey.DNS}
+	order := []survey.Component{survey.Proxy, survey.DNS, survey.Ingress}
 	if m.Direction == Revert {
 		slices.Reverse(order) // the agents can only go when they no longer answer queries
 	}
 	order = slices.DeleteFunc(order, func(c survey.Component) bool { return !slices.Contains(m.Components, c) })
-	if err := m.preflight(ctx, order); err != nil {
+	parts, err := m.preflight(ctx, order)
+	if err != nil {
 		return err
 	}
 	ctx, unlock, err := m.lock(ctx)
@@ -91,9 +108,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	defer unlock()
 	defer m.closeProbes(ctx)
-	for _, component := range order {
-		if err := m.move(ctx, component); err != nil {
-			return fmt.Errorf("%s %s: %w", m.Direction, component, err)
+	for _, part := range parts {
+		if err := m.move(ctx, part); err != nil {
+			return fmt.Errorf("%s %s: %w", m.Direction, part, err)
 		}
 	}
 	if m.Direction == Revert && slices.Contains(order, survey.Proxy) && len(m.cluster.Agents()) > 0 {
@@ -103,10 +120,10 @@ func Run(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-// preflight refuses a run before it has changed anything.
-func (m *mover) preflight(ctx context.Context, components []survey.Component) (err error) {
+// preflight refuses a run before it has changed anything, or returns its parts.
+func (m *mover) preflight(ctx context.Context, components []survey.Component) (parts []part, err error) {
 	if m.cluster, err = survey.Read(ctx, m.Client); err != nil {
-		return err
+		return nil, err
 	}
 	report := survey.Check(m.cluster)
 	var blockers []string
@@ -114,6 +131,7 @@ func (m *mover) preflight(ctx context.Context, components []survey.Component) (e
 		switch {
 		case m.Direction == Revert || f.Level == survey.Note || f.Topic == survey.TopicUnfinished:
 		case f.Component != survey.All && !slices.Contains(components, f.Component):
+		case f.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, f.Class):
 		case f.Topic == survey.TopicPods: // the kubelet tries again, and the switch waits for the pods
 			m.say("warning: %s", f)
 		case f.Level == survey.Blocks && !m.Force:
@@ -123,68 +141,83 @@ func (m *mover) preflight(ctx context.Context, components []survey.Component) (e
 		}
 	}
 	if len(blockers) > 0 {
-		return errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
+		return nil, errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
 	}
 	if _, err := m.probeNodes(nil); err != nil {
-		return err
+		return nil, err
 	}
 	for _, component := range components {
-		if _, err := m.plan(component); err != nil {
-			return err
+		classes := []string{""}
+		if component == survey.Ingress {
+			if classes, err = chooseClasses(m); err != nil {
+				return nil, err
+			}
+		}
+		for _, class := range classes {
+			parts = append(parts, part{component, class})
+			if _, err := m.plan(part{component, class}); err != nil {
+				return nil, err
+			}
 		}
 	}
-	return nil
+	return parts, nil
 }
 
-func (m *mover) plan(component survey.Component) (plan, error) {
-	if component == survey.Proxy {
-		return m.planProxy()
+func (m *mover) plan(of part) (p plan, err error) {
+	switch of.component {
+	case survey.Ingress:
+		return planIngress(m, of.class)
+	case survey.Proxy:
+		p, err = m.planProxy()
+	default:
+		p, err = m.planDNS()
 	}
-	return m.planDNS()
+	p.record, p.verify = m.record, m.verify
+	return p, err
 }
 
-func (m *mover) move(ctx context.Context, component survey.Component) (err error) {
+func (m *mover) move(ctx context.Context, part part) (err error) {
 	if m.cluster, err = survey.Read(ctx, m.Client); err != nil {
 		return err
 	}
-	p, err := m.plan(component)
+	p, err := m.plan(part)
 	if err != nil {
 		return err
 	}
-	e, err := m.begin(ctx, component, p)
+	e, err := m.begin(ctx, part, p)
 	if err != nil {
 		return err
 	}
-	err = m.forward(ctx, component, p, e)
-	again := fmt.Sprintf("`minato migrate cluster --%s %s`", m.Direction, survey.Join(m.Components, ","))
+	err = m.forward(ctx, part, p, e)
+	again := "`" + survey.Command(string(m.Direction), m.Components, m.Classes) + "`"
 	if err == nil && len(m.uncleaned) > 0 {
 		slices.Sort(m.uncleaned)
 		return errors.Join(fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
 			"connections to old endpoints\nrun %s again with an --image that these nodes can pull, or reboot them",
-			strings.Join(m.uncleaned, ", "), again), m.end(ctx, component, false))
+			strings.Join(m.uncleaned, ", "), again), m.end(ctx, part, false))
 	}
 	if err == nil {
-		m.say("%s: done; %s serves", component, p.to.name)
-		return m.end(ctx, component, m.Direction == Revert)
+		m.say("%s: done; %s serves", part, p.to.name)
+		return m.end(ctx, part, m.Direction == Revert)
 	}
 	if ctx.Err() != nil {
-		m.say("%s: the move is unfinished; continue it with %s", component, again)
+		m.say("%s: the move is unfinished; continue it with %s", part, again)
 		return context.Cause(ctx)
 	}
-	if m.Direction == Revert && (errors.Is(err, errNoImage) || m.minatoDown(component, e)) {
+	if m.Direction == Revert && (errors.Is(err, errNoImage) || p.down || m.minatoDown(part.component, e)) {
 		return errors.Join(err, fmt.Errorf("nothing was undone, because minato's pods cannot start or are not installed; "+
 			"repair the cause, then run %s again", again))
 	}
-	m.say("%s: undoing the move, because: %v", component, err)
-	if undoErr := m.undo(ctx, component, p, e); undoErr != nil {
+	m.say("%s: undoing the move, because: %v", part, err)
+	if undoErr := m.undo(ctx, part.component, p, e); undoErr != nil {
 		return fmt.Errorf("%w\nthe move could not be undone either: %w\nrepair the cause, then run %s again, "+
 			"or go in the other direction", err, undoErr, again)
 	}
 	reverted := m.Direction == Switch && e.FromServed
-	return errors.Join(fmt.Errorf("the move was undone: %w", err), m.end(ctx, component, reverted))
+	return errors.Join(fmt.Errorf("the move was undone: %w", err), m.end(ctx, part, reverted))
 }
 
-func (m *mover) forward(ctx context.Context, component survey.Component, p plan, e *entry) error {
+func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error {
 	if err := p.try(ctx, e); err != nil {
 		return err
 	}
@@ -197,10 +230,10 @@ func (m *mover) forward(ctx context.Context, component survey.Component, p plan,
 	if err := p.from.stop(ctx); err != nil {
 		return err
 	}
-	if err := m.verify(ctx, e, string(component)+" without "+p.from.name); err != nil {
+	if err := p.verify(ctx, e, part.String()+" without "+p.from.name); err != nil {
 		return err
 	}
-	return m.disableAddon(ctx, component, m.Direction == Switch)
+	return m.disableAddon(ctx, part.component, m.Direction == Switch)
 }
 
 // minatoDown reports whether undoing a revert would give the work to pods that do not run.

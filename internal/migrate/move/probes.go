@@ -89,6 +89,16 @@ func (m *mover) closeProbes(ctx context.Context) {
 	m.probes = probes{}
 }
 
+// record gives an entry its nodes and their results, unless it has them from an interrupted run.
+func (m *mover) record(ctx context.Context, e *entry) error {
+	nodes, err := m.probeNodes(e.Nodes)
+	if err == nil && (e.Before == nil || !slices.Equal(nodes, e.Nodes)) {
+		e.Nodes = nodes
+		e.Before, err = m.baseline(ctx, nodes)
+	}
+	return err
+}
+
 // baseline returns the results before a move, or nil if the move is not verified. A revert goes on without them,
 // because the cluster may be too broken for the probes.
 func (m *mover) baseline(ctx context.Context, nodes []string) (*verify.Report, error) {

@@ -85,8 +85,8 @@ func (d dns) service(ctx context.Context, name string) (s *corev1.Service, err e
 	return s, err
 }
 
-func (d dns) endpointSlices(ctx context.Context, service string) ([]discoveryv1.EndpointSlice, error) {
-	list, err := d.Client.DiscoveryV1().EndpointSlices(survey.System).List(ctx,
+func endpointSlices(ctx context.Context, m *mover, namespace, service string) ([]discoveryv1.EndpointSlice, error) {
+	list, err := m.Client.DiscoveryV1().EndpointSlices(namespace).List(ctx,
 		metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + service})
 	if err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func (d dns) selected(ctx context.Context, set labels.Set) (func(discoveryv1.End
 func (d dns) awaitEndpoint(ctx context.Context, service string, set labels.Set) error {
 	return d.retry(ctx, "wait for Service "+service, func() error {
 		wanted, podsErr := d.selected(ctx, set)
-		all, err := d.endpointSlices(ctx, service)
+		all, err := endpointSlices(ctx, d.mover, survey.System, service)
 		for _, slice := range slices.DeleteFunc(all, ownSlice) {
 			for _, e := range slice.Endpoints {
 				if ptr.Deref(e.Conditions.Ready, true) && wanted(e) {
@@ -147,7 +147,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 		}
 	}
 	return d.retry(ctx, "release the old endpoints of Service "+name, func() error {
-		all, err := d.endpointSlices(ctx, name)
+		all, err := endpointSlices(ctx, d.mover, survey.System, name)
 		if slices.ContainsFunc(all, ownSlice) {
 			err = wake.Sleep(ctx, propagation)
 		}
@@ -164,11 +164,31 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 // keepLeaving copies the endpoints that a Service will no longer select.
 func (d dns) keepLeaving(ctx context.Context, next *corev1.Service) error {
 	stays, podsErr := d.selected(ctx, next.Spec.Selector)
-	all, err := d.endpointSlices(ctx, next.Name)
+	all, err := endpointSlices(ctx, d.mover, survey.System, next.Name)
 	if err := errors.Join(podsErr, err); err != nil {
 		return err
 	}
-	for _, slice := range slices.DeleteFunc(all, ownSlice) {
+	return copyLeaving(ctx, d.mover, next, slices.DeleteFunc(all, ownSlice), stays)
+}
+
+// terminating are the conditions of an endpoint that gets new connections only if there is no ready one.
+func terminating() discoveryv1.EndpointConditions {
+	return discoveryv1.EndpointConditions{Ready: ptr.To(false), Serving: ptr.To(true), Terminating: ptr.To(true)}
+}
+
+// sliceOf returns the metadata of an EndpointSlice that ends with its Service.
+func sliceOf(s *corev1.Service, name, manager string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{
+		Name:            name,
+		Labels:          map[string]string{discoveryv1.LabelServiceName: s.Name, discoveryv1.LabelManagedBy: manager},
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: s.Name, UID: s.UID}},
+	}
+}
+
+// copyLeaving copies the endpoints that serve and do not stay into slices of this package, as terminating ones.
+func copyLeaving(ctx context.Context, m *mover, s *corev1.Service, from []discoveryv1.EndpointSlice,
+	stays func(discoveryv1.Endpoint) bool) error {
+	for _, slice := range from {
 		leaving := slices.DeleteFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
 			return stays(e) || !ptr.Deref(e.Conditions.Serving, true)
 		})
@@ -176,16 +196,10 @@ func (d dns) keepLeaving(ctx context.Context, next *corev1.Service) error {
 			continue
 		}
 		for i := range leaving {
-			leaving[i].Conditions = discoveryv1.EndpointConditions{
-				Ready: ptr.To(false), Serving: ptr.To(true), Terminating: ptr.To(true),
-			}
+			leaving[i].Conditions = terminating()
 		}
-		_, err := d.Client.DiscoveryV1().EndpointSlices(survey.System).Create(ctx, &discoveryv1.EndpointSlice{
-			ObjectMeta: metav1.ObjectMeta{
-				Name:            slice.Name + "-leaving",
-				Labels:          map[string]string{discoveryv1.LabelServiceName: next.Name, discoveryv1.LabelManagedBy: ownName},
-				OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: next.Name, UID: next.UID}},
-			},
+		_, err := m.Client.DiscoveryV1().EndpointSlices(s.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
+			ObjectMeta:  sliceOf(s, slice.Name+leavingSuffix, ownName),
 			AddressType: slice.AddressType, Ports: slice.Ports, Endpoints: leaving,
 		}, metav1.CreateOptions{})
 		if err != nil && !apierrors.IsAlreadyExists(err) {
@@ -194,3 +208,5 @@ func (d dns) keepLeaving(ctx context.Context, next *corev1.Service) error {
 	}
 	return nil
 }
+
+const leavingSuffix = "-leaving"

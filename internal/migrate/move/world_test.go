@@ -40,15 +40,17 @@ type world struct {
 	api        *fake.Clientset    // of the test and the controllers
 
 	mu       sync.Mutex
-	rules    map[string]bool // by "NODE PROGRAM"
-	created  map[string]int  // pods, by their owner
-	broken   string          // a program that forwards or answers wrongly
-	stuck    string          // a program whose new pods never become ready
-	noImage  bool            // new pods cannot pull minato's image
-	silent   bool            // kube-proxy runs, but writes no rules
-	outage   bool            // the test has broken the cluster itself
-	busy     int             // steps that are still needed after the last change
-	verified []string        // for each round of probes, who served
+	rules    map[string]bool         // by "NODE PROGRAM"
+	created  map[string]int          // pods, by their owner
+	broken   string                  // a program that forwards or answers wrongly
+	stuck    string                  // a program whose new pods never become ready
+	noImage  bool                    // new pods cannot pull minato's image
+	silent   bool                    // kube-proxy runs, but writes no rules
+	outage   bool                    // the test has broken the cluster itself
+	busy     int                     // steps that are still needed after the last change
+	verified []string                // for each round of probes, who served
+	more     func(pods []corev1.Pod) // further controllers and checks, at the end of each step
+	ask      Asker
 	log      strings.Builder
 }
 
@@ -94,8 +96,11 @@ func (w *world) set(change func()) {
 // client returns the client of one run. before sees each write, and can refuse it and all later requests.
 func (w *world) client(before func() error) kubernetes.Interface {
 	var dead error
-	c := &fake.Clientset{}
-	c.AddReactor("*", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
+	c := fake.NewSimpleClientset()
+	c.PrependReactor("*", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
+		if a.Matches("get", "version") {
+			return true, nil, nil
+		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		renewal := a.Matches("update", "leases")
@@ -134,7 +139,7 @@ func (w *world) checkQuietExit(d *appsv1.Deployment) {
 func (w *world) config(d Direction) Config {
 	return Config{
 		Client: w.client(func() error { return nil }), Direction: d, Timeout: time.Minute, Progress: &w.log,
-		Components:  w.components,
+		Components: w.components, Ask: w.ask,
 		StartProbes: func(context.Context, string, []string) (Prober, error) { return w, nil },
 	}
 }
@@ -196,6 +201,9 @@ func (w *world) step() {
 	if len(servers) == 0 && !w.outage {
 		w.t.Error("nobody answers queries")
 	}
+	if w.more != nil {
+		w.more(pods)
+	}
 }
 
 func owner(p corev1.Pod) string { return p.Annotations["owner"] }
@@ -220,6 +228,8 @@ func (w *world) proxies(node string, pods []corev1.Pod) (names []string) {
 func (w *world) runPod(p *corev1.Pod, pods []corev1.Pod) {
 	node := p.Spec.NodeName
 	switch {
+	case len(p.Spec.SchedulingGates) > 0:
+		return
 	case p.Status.Phase == "" && p.Spec.Containers[0].Image == "minato-agent:1" && w.noImage:
 		p.Status.Phase = corev1.PodPending
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{State: corev1.ContainerState{

@@ -2,6 +2,7 @@ package survey
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 
@@ -68,16 +69,34 @@ func checkMinato(c *checker) {
 	}
 }
 
+// JournalKey returns the key of the journal for the move of a component. Each class of Ingresses has its own.
+func JournalKey(component Component, class string) string {
+	return strings.TrimSuffix(string(component)+"."+class, ".")
+}
+
+// Command returns the command line of a move.
+func Command(direction string, components []Component, classes []string) string {
+	command := "minato migrate cluster --" + direction + " " + Join(components, ",")
+	if len(classes) > 0 {
+		command += " --class " + strings.Join(classes, ",")
+	}
+	return command
+}
+
 // unfinished returns the command that continues an interrupted move of a component, or "".
 func (c *Cluster) unfinished(component Component) string {
-	entry := struct {
-		Direction  string
-		Components []Component // of the whole run
-	}{Components: []Component{component}}
-	if json.Unmarshal([]byte(c.data(System, Journal)[string(component)]), &entry) != nil {
-		return ""
+	journal := c.data(System, Journal)
+	for _, key := range slices.Sorted(maps.Keys(journal)) {
+		entry := struct {
+			Direction  string
+			Components []Component // of the whole run
+			Classes    []string
+		}{Components: []Component{component}}
+		if of, _, _ := strings.Cut(key, "."); of == string(component) && json.Unmarshal([]byte(journal[key]), &entry) == nil {
+			return Command(entry.Direction, entry.Components, entry.Classes)
+		}
 	}
-	return "minato migrate cluster --" + entry.Direction + " " + Join(entry.Components, ",")
+	return ""
 }
 
 // next returns the command that takes the cluster a step further.
@@ -89,8 +108,11 @@ func (c *checker) next() string {
 	if slices.ContainsFunc(c.DNSServices(), SelectsAgents) || slices.ContainsFunc(c.CoreDNS(), getsQueries) {
 		open = append(open, DNS)
 	}
+	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).pending) {
+		open = append(open, Ingress)
+	}
 	open = slices.DeleteFunc(open, func(job Component) bool { return slices.Contains(c.report.Blocked, job) })
-	for _, job := range []Component{DNS, Proxy} {
+	for _, job := range []Component{Ingress, DNS, Proxy} {
 		command := c.unfinished(job)
 		named := func(blocked Component) bool { return strings.Contains(command, string(blocked)) }
 		switch {
@@ -103,7 +125,7 @@ func (c *checker) next() string {
 	switch {
 	case len(open) == 0:
 		return ""
-	case len(c.Agents()) == 0 && c.MinatoDNS() == nil:
+	case len(c.Agents()) == 0 && c.MinatoDNS() == nil && open[0] != Ingress:
 		return "install minato as in docs/install.md, then run minato migrate cluster --switch " + Join(open, ",")
 	}
 	return "minato migrate cluster --switch " + Join(open, ",")

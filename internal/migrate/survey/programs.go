@@ -137,12 +137,16 @@ func (c *Cluster) Components(agents *appsv1.DaemonSet) []Component {
 
 // agentSetting returns a key of the agents' configuration file, with commas between the values of a list.
 func (c *Cluster) agentSetting(agents *appsv1.DaemonSet, key string) string {
-	var values []string
-	_, text := c.configFile(agents.Namespace, &agents.Spec.Template.Spec, &agents.Spec.Template.Spec.Containers[0])
+	return strings.Join(c.setting(agents.Namespace, &agents.Spec.Template.Spec, key), ",")
+}
+
+// setting returns the values of a key in the configuration file of minato's pods.
+func (c *Cluster) setting(namespace string, pod *corev1.PodSpec, key string) (values []string) {
+	_, text := c.configFile(namespace, pod, &pod.Containers[0])
 	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
 		var settings map[string]yaml.Node
 		if documents.Decode(&settings) != nil { // also at the end; the agent itself reports a broken file
-			return strings.Join(values, ",")
+			return values
 		}
 		if value := settings[key].Value; value != "" {
 			values = append(values, value)

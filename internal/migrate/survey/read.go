@@ -41,6 +41,7 @@ type Cluster struct {
 	Budgets     []policyv1.PodDisruptionBudget         // of kube-system
 	ConfigMaps  map[string]*corev1.ConfigMap           // by NAMESPACE/NAME; only those that the checks need
 	Custom      map[string][]unstructured.Unstructured // by RESOURCE.GROUP
+	Outlooks    map[string]*Outlook                    // by the class of a take-over that is pending
 	Domain      string
 	Unread      []error // about objects that the account may not read
 }
@@ -126,6 +127,12 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 			}
 		}
 	}
+	c.Outlooks = map[string]*Outlook{}
+	for _, t := range c.TakeOvers() {
+		if t.pending() {
+			c.Outlooks[t.Class] = c.readOutlook(ctx, client, t)
+		}
+	}
 	return c, ctx.Err()
 }
 
@@ -156,7 +163,7 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.running("antrea-agent")) {
 		mounted(d.Namespace, &d.Spec.Template.Spec)
 	}
-	for _, d := range c.CoreDNS() {
+	for _, d := range slices.Concat(c.CoreDNS(), c.ingressDeployments()) {
 		mounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 	for _, d := range c.running("cilium-agent") {

@@ -57,7 +57,8 @@ type Program struct {
 type Finding struct {
 	Level     Level     `json:"level"`
 	Component Component `json:"component"`
-	Topic     string    `json:"topic"` // a fixed word, for scripts
+	Class     string    `json:"class,omitempty"` // of Ingresses, if the finding is about one
+	Topic     string    `json:"topic"`           // a fixed word, for scripts
 	Text      string    `json:"text"`
 	Advice    string    `json:"advice,omitempty"`
 }
@@ -81,7 +82,7 @@ func Check(cluster *Cluster) Report {
 	}
 	for _, check := range []func(checker *checker){
 		checkKubeProxy, checkOtherProxies, checkNodes, checkDNS, checkCorefile, checkLoadBalancers, checkAllocation,
-		checkIngress, checkPolicies, checkKubeadm, checkMinato,
+		checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
 	} {
 		check(&c)
 	}
@@ -104,7 +105,7 @@ func Check(cluster *Cluster) Report {
 }
 
 func (c *checker) add(level Level, component Component, topic, text, advice string) {
-	c.report.Findings = append(c.report.Findings, Finding{level, component, topic, text, advice})
+	c.report.Findings = append(c.report.Findings, Finding{level, component, "", topic, text, advice})
 }
 
 func (c *checker) program(component Component, name, object, state string) {

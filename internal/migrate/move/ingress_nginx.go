@@ -1,0 +1,251 @@
+package move
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	admissionv1 "k8s.io/api/admissionregistration/v1"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/migrate/survey"
+	"minato/internal/model"
+	"minato/internal/sys/wake"
+)
+
+// nginxPods starts and stops ingress-nginx.
+type nginxPods struct{ ingress }
+
+func (p nginxPods) server() server {
+	return server{p.namespace(), p.Old.Selector, p.Old.Flags.Port("http-port", 80), p.Old.Flags.Port("https-port", 443)}
+}
+
+// startFenced starts pods that get no connections yet.
+func (p nginxPods) startFenced(ctx context.Context) error {
+	if p.Old.Stopped {
+		if err := p.fence(ctx); err != nil {
+			return err
+		}
+	}
+	return p.run(ctx)
+}
+
+func (p nginxPods) start(ctx context.Context) error {
+	p.tell("leading the Services to ingress-nginx")
+	return inTurn(ctx, p.run, p.unfence, p.awaitEndpoints, p.deleteLeaving, p.deletePlaceholders,
+		func(ctx context.Context) error { return p.editWebhooks(ctx, enforce) }, p.settle)
+}
+
+// stop takes the pods out of the Services before it ends them: nginx stops listening at once, while the proxies of the
+// nodes would still send it connections.
+func (p nginxPods) stop(ctx context.Context) error {
+	p.tell("stopping ingress-nginx")
+	return inTurn(ctx, func(ctx context.Context) error { return p.editWebhooks(ctx, tolerate) },
+		p.drain, p.addPlaceholders, p.halt, p.deletePlaceholders, p.unfence)
+}
+
+func (p nginxPods) fence(ctx context.Context) error {
+	return p.editServices(ctx, func(s *corev1.Service) { s.Spec.Selector[survey.Fence] = "true" })
+}
+
+func (p nginxPods) unfence(ctx context.Context) error {
+	return p.editServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, survey.Fence) })
+}
+
+func (p nginxPods) deleteLeaving(ctx context.Context) error {
+	return p.deleteSlices(ctx, leavingSuffix)
+}
+
+func (p nginxPods) awaitEndpoints(ctx context.Context) error {
+	return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		if !slices.ContainsFunc(managedBy(all, model.SelectorController), hasReady) {
+			return errors.New("no pod of ingress-nginx is a ready endpoint")
+		}
+		return nil
+	})
+}
+
+// drain keeps the endpoints as terminating ones for a while. With policy Local, a node without a pod of minato goes on
+// using them until the load balancer has left it.
+func (p nginxPods) drain(ctx context.Context) error {
+	used := false
+	err := p.withSlices(ctx, "keep the endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		selected := managedBy(all, model.SelectorController)
+		used = used || slices.ContainsFunc(slices.Concat(selected, managedBy(all, ownName)),
+			func(s discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
+		return copyLeaving(ctx, p.mover, s, selected, func(discoveryv1.Endpoint) bool { return false })
+	})
+	if err != nil || !used {
+		return err
+	}
+	released := func(ctx context.Context) error {
+		return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+			if slices.ContainsFunc(managedBy(all, model.SelectorController), hasReady) {
+				return errors.New("ingress-nginx is still a ready endpoint; a tool may have restored the selector")
+			}
+			return nil
+		})
+	}
+	return inTurn(ctx, p.fence, released, p.settle, p.deleteLeaving,
+		func(ctx context.Context) error { return wake.Sleep(ctx, propagation) })
+}
+
+// run starts the pods, and waits until they are ready.
+func (p nginxPods) run(ctx context.Context) error {
+	if d, ok := p.Old.Object.(*appsv1.Deployment); ok {
+		if err := p.rollOut(ctx, d, func(o *appsv1.Deployment) error {
+			if survey.Replicas(o) == 0 {
+				rememberReplicas(o, 1)
+			}
+			return restoreReplicas(o)
+		}); err != nil {
+			return err
+		}
+		return p.editDeployment(ctx, d, disown)
+	}
+	api, name := p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName()
+	if _, err := edit(ctx, p.mover, api, name, resume); err != nil {
+		return err
+	}
+	return p.retry(ctx, "wait for DaemonSet "+name, func() error {
+		d, getErr := api.Get(ctx, name, metav1.GetOptions{})
+		pods, err := p.livePods(ctx, p.namespace(), p.Old.Selector)
+		if err := errors.Join(getErr, err); err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
+			return notReady(&pods[i])
+		}
+		if s := d.Status; len(pods) == 0 || s.ObservedGeneration < d.Generation ||
+			s.CurrentNumberScheduled < s.DesiredNumberScheduled {
+			return errors.New("not all nodes have a pod")
+		}
+		return nil
+	})
+}
+
+// halt ends the pods, and waits until they are gone. They may use their whole grace period for open connections.
+func (p nginxPods) halt(ctx context.Context) (err error) {
+	if d, ok := p.Old.Object.(*appsv1.Deployment); ok {
+		err = p.editDeployment(ctx, d, removeReplicas)
+	} else {
+		_, err = edit(ctx, p.mover, p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName(),
+			func(d *appsv1.DaemonSet) error { d.Spec.Template.Spec.NodeName = survey.Parked; return nil })
+	}
+	if err != nil {
+		return err
+	}
+	grace := time.Duration(ptr.Deref(p.Old.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
+	return retryFor(ctx, p.mover, p.Timeout+grace, "stop ingress-nginx", func() error {
+		pods, err := p.livePods(ctx, p.namespace(), p.Old.Selector)
+		if err == nil && len(pods) > 0 {
+			err = errors.New("pod " + pods[0].Name + " still runs")
+		}
+		return err
+	})
+}
+
+// placeholderLabel marks a pod that is never scheduled. Its value is the class.
+const placeholderLabel = "minato.io/placeholder"
+
+// addPlaceholders keeps the address in the status of the Ingresses. A pod of ingress-nginx removes it when it ends,
+// unless another pod has the same labels, and external-dns would then delete the records.
+func (p nginxPods) addPlaceholders(ctx context.Context) error {
+	if p.Old.Flags["update-status"] == "false" || p.Old.Flags["update-status-on-shutdown"] == "false" {
+		return nil
+	}
+	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {
+		pods, err := p.livePods(ctx, p.namespace(), p.Old.Selector)
+		for _, of := range pods {
+			// With an owner, the pod is not adopted by the workload whose labels it has.
+			pod := &corev1.Pod{Spec: *p.Old.Template.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
+				Name: of.Name + "-placeholder", Labels: maps.Clone(of.Labels), OwnerReferences: []metav1.OwnerReference{
+					{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
+			}}
+			pod.Labels[placeholderLabel] = p.Class
+			pod.Spec.NodeName, pod.Spec.SchedulingGates = "", []corev1.PodSchedulingGate{{Name: placeholderLabel}}
+			_, err := p.Client.CoreV1().Pods(of.Namespace).Create(ctx, pod, metav1.CreateOptions{})
+			if err != nil && !apierrors.IsAlreadyExists(err) {
+				return err
+			}
+		}
+		return err
+	})
+}
+
+func (p nginxPods) deletePlaceholders(ctx context.Context) error {
+	return p.retry(ctx, "delete the placeholders", func() error {
+		pods, err := p.pods(ctx, p.namespace(),
+			&metav1.LabelSelector{MatchLabels: map[string]string{placeholderLabel: p.Class}}, "")
+		for i := range pods {
+			err = errors.Join(err, p.deletePod(ctx, &pods[i]))
+		}
+		return err
+	})
+}
+
+// editWebhooks changes the admission webhooks that the pods answer. beforeAnnotation lists those that a switch has
+// changed.
+func (p nginxPods) editWebhooks(ctx context.Context,
+	change func(w *admissionv1.ValidatingWebhook, changed []string) []string) error {
+	answered := func(w admissionv1.ValidatingWebhook) bool {
+		to := w.ClientConfig.Service
+		return to != nil && slices.ContainsFunc(p.cluster.Services, func(s corev1.Service) bool {
+			return s.Namespace == to.Namespace && s.Name == to.Name && p.Old.SelectedBy(&s)
+		})
+	}
+	api := p.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
+	var all *admissionv1.ValidatingWebhookConfigurationList
+	if err := p.retry(ctx, "list the admission webhooks", func() (err error) {
+		all, err = api.List(ctx, metav1.ListOptions{})
+		return err
+	}); err != nil {
+		return err
+	}
+	for _, o := range all.Items {
+		if !slices.ContainsFunc(o.Webhooks, answered) {
+			continue
+		}
+		if _, err := edit(ctx, p.mover, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) error {
+			changed := strings.Fields(o.Annotations[beforeAnnotation])
+			for i, w := range o.Webhooks {
+				if answered(w) {
+					changed = change(&o.Webhooks[i], changed)
+				}
+			}
+			if delete(o.Annotations, beforeAnnotation); len(changed) > 0 {
+				annotate(o, beforeAnnotation, strings.Join(changed, " "))
+			}
+			return nil
+		}); err != nil {
+			return fmt.Errorf("change the admission webhook: %w", err)
+		}
+	}
+	return nil
+}
+
+// tolerate lets the API take Ingresses while nobody answers a webhook.
+func tolerate(w *admissionv1.ValidatingWebhook, changed []string) []string {
+	if ptr.Deref(w.FailurePolicy, admissionv1.Fail) == admissionv1.Fail {
+		w.FailurePolicy = ptr.To(admissionv1.Ignore)
+		return append(slices.DeleteFunc(changed, func(name string) bool { return name == w.Name }), w.Name)
+	}
+	return changed
+}
+
+// enforce undoes tolerate.
+func enforce(w *admissionv1.ValidatingWebhook, changed []string) []string {
+	if slices.Contains(changed, w.Name) {
+		w.FailurePolicy = ptr.To(admissionv1.Fail)
+	}
+	return slices.DeleteFunc(changed, func(name string) bool { return name == w.Name })
+}

@@ -1,0 +1,260 @@
+package survey
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/source/nginx"
+)
+
+const (
+	// UsedBy, followed by a class, is the label of the objects of ingress-nginx that minato needs after a switch. A
+	// policy of the chart keeps them from being deleted.
+	UsedBy = "used-by.minato.io/"
+	// Fence is a key in the selector of a Service while the pods of ingress-nginx are to get no connections.
+	Fence      = "minato.io/moving"
+	classLabel = "minato.io/class"
+)
+
+// Flags are those of ingress-nginx, without their dashes.
+type Flags map[string]string
+
+func flagsOf(args []string) Flags {
+	all := Flags{}
+	for _, f := range nginx.SplitFlags(args) {
+		all[f.Name] = f.Value
+	}
+	return all
+}
+
+// Port returns the number in a flag.
+func (f Flags) Port(name string, usual int32) int32 {
+	if n, err := strconv.ParseUint(f[name][strings.LastIndex(f[name], ":")+1:], 10, 16); err == nil {
+		return int32(n)
+	}
+	return usual
+}
+
+// Controller is an installation of ingress-nginx.
+type Controller struct {
+	metav1.Object // a *appsv1.Deployment or a *appsv1.DaemonSet
+	Selector      *metav1.LabelSelector
+	Template      *corev1.PodTemplateSpec
+	Flags         Flags
+	Stopped       bool
+	container     *corev1.Container
+}
+
+// controllers returns the installations of ingress-nginx, also stopped ones.
+func (c *Cluster) controllers() (all []*Controller) {
+	add := func(o metav1.Object, selector *metav1.LabelSelector, t *corev1.PodTemplateSpec, stopped bool) {
+		for i, container := range t.Spec.Containers {
+			line := strings.Join(slices.Concat(container.Command, container.Args), " ")
+			if strings.Contains(line, "nginx-ingress-controller") {
+				flags := flagsOf(strings.Fields(strings.ReplaceAll(line, "$(POD_NAMESPACE)", o.GetNamespace())))
+				all = append(all, &Controller{o, selector, t, flags, stopped, &t.Spec.Containers[i]})
+				return
+			}
+		}
+	}
+	for i := range c.Deployments {
+		d := &c.Deployments[i]
+		add(d, d.Spec.Selector, &d.Spec.Template, Replicas(d) == 0)
+	}
+	for i := range c.DaemonSets {
+		d := &c.DaemonSets[i]
+		add(d, d.Spec.Selector, &d.Spec.Template, Stopped(d))
+	}
+	return all
+}
+
+// takesClients reports whether a Service is one for clients, and not only for the webhook or the metrics.
+func (c *Controller) takesClients(s *corev1.Service) bool {
+	return c.SelectedBy(s) &&
+		slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return c.target(p) != 0 })
+}
+
+// SelectedBy reports whether a Service leads to the pods, or would without the Fence.
+func (c *Controller) SelectedBy(s *corev1.Service) bool {
+	selector := maps.Clone(s.Spec.Selector)
+	delete(selector, Fence)
+	return s.Namespace == c.GetNamespace() && len(selector) > 0 &&
+		labels.SelectorFromSet(selector).Matches(labels.Set(c.Template.Labels))
+}
+
+// target returns the port of the pods to which clients of a Service's port get. It is 0 if there is none, and for the
+// ports of the webhook and of the metrics, which end with ingress-nginx.
+func (c *Controller) target(p corev1.ServicePort) int32 {
+	number := cmp.Or(p.TargetPort.IntVal, p.Port)
+	if p.TargetPort.Type == intstr.String {
+		i := slices.IndexFunc(c.container.Ports, func(o corev1.ContainerPort) bool { return o.Name == p.TargetPort.StrVal })
+		if i < 0 {
+			return 0
+		}
+		number = c.container.Ports[i].ContainerPort
+	}
+	if number == c.Flags.Port("validating-webhook", 0) || number == c.Flags.Port("healthz-port", 10254) {
+		return 0
+	}
+	return number
+}
+
+// TakeOver is a class of minato's Ingress pods, with the installation of ingress-nginx that they replace.
+type TakeOver struct {
+	Class    string
+	Pods     *appsv1.Deployment // nil after minato was uninstalled
+	Old      *Controller        // nil if there is none
+	Services []*corev1.Service  // that lead clients to Old, or did before the switch
+	policy   model.IngressPolicy
+	front    *corev1.Service // of Pods; nil if it is missing
+}
+
+// ingressDeployments returns the Deployments of minato's Ingress pods. A switch gives them the traffic, so they count
+// only in the namespaces of administrators.
+func (c *Cluster) ingressDeployments() []*appsv1.Deployment {
+	trusted := []string{System, "minato-system"}
+	for _, d := range c.Agents() {
+		trusted = append(trusted, d.Namespace)
+	}
+	return where(c.Deployments, func(d *appsv1.Deployment) bool {
+		return d.Spec.Template.Labels[NameLabel] == ingressName && slices.Contains(trusted, d.Namespace)
+	})
+}
+
+// policyOf returns the settings of Ingress pods. The pods themselves report invalid ones.
+func (c *Cluster) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
+	for key, add := range map[string]func(string) error{
+		"take-over-class": p.AddTakeOverClasses, "take-over-configmap": p.AddTakeOverConfigMaps,
+		"take-over-flag": p.AddTakeOverFlag, "take-over-default": p.AddTakeOverDefault,
+		"share-hosts":     func(v string) (err error) { p.ShareHosts, err = strconv.ParseBool(v); return err },
+		"ssl-passthrough": func(v string) (err error) { p.SSLPassthrough, err = strconv.ParseBool(v); return err },
+	} {
+		for _, value := range c.setting(d.Namespace, &d.Spec.Template.Spec, key) {
+			_ = add(value)
+		}
+	}
+	return p
+}
+
+// TakeOvers returns the classes that take over from ingress-nginx, and those that a switch has left traces of.
+func (c *Cluster) TakeOvers() (all []*TakeOver) {
+	byClass, controllers := map[string]*TakeOver{}, c.controllers()
+	for _, d := range c.ingressDeployments() {
+		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Pods: d, policy: c.policyOf(d)}
+		if len(t.policy.TakenOver()) == 0 {
+			continue
+		}
+		if i := slices.IndexFunc(controllers, t.replaces); i >= 0 {
+			t.Old = controllers[i]
+		}
+		t.front, byClass[t.Class] = c.service(d.Namespace+"/"+d.Name), t
+	}
+	for i := range c.Services {
+		s := &c.Services[i]
+		for key := range s.Labels {
+			class, moved := strings.CutPrefix(key, UsedBy)
+			if !moved || byClass[class] != nil {
+				continue
+			}
+			if i := slices.IndexFunc(controllers, func(o *Controller) bool { return o.takesClients(s) }); i >= 0 {
+				byClass[class] = &TakeOver{Class: class, Old: controllers[i]}
+			}
+		}
+	}
+	for _, class := range slices.Sorted(maps.Keys(byClass)) {
+		t := byClass[class]
+		if t.Old != nil {
+			t.Services = where(c.Services, t.Old.takesClients)
+		}
+		all = append(all, t)
+	}
+	return all
+}
+
+func (c *Cluster) service(name string) *corev1.Service {
+	if i := slices.IndexFunc(c.Services, func(s corev1.Service) bool { return nameOf(&s) == name }); i >= 0 {
+		return &c.Services[i]
+	}
+	return nil
+}
+
+// replaces reports whether the settings of the pods name the ConfigMap or the Service of an installation. A class is
+// not enough, because anybody can start an ingress-nginx for it.
+func (t *TakeOver) replaces(c *Controller) bool {
+	return slices.ContainsFunc(t.policy.TakenOver(), func(class string) bool {
+		configMap, _ := t.policy.ConfigMapOf(class)
+		service := t.flags(class)["publish-service"]
+		return strings.HasPrefix(t.published(class), c.GetNamespace()+"/") &&
+			(c.Flags["configmap"] == configMap.String() || service != "" && c.Flags["publish-service"] == service)
+	})
+}
+
+func (t *TakeOver) flags(class string) Flags { return flagsOf(t.policy.FlagsOf(class)) }
+
+// published returns the Service whose address minato gives the Ingresses of a class after the switch.
+func (t *TakeOver) published(class string) string {
+	configMap, _ := t.policy.ConfigMapOf(class)
+	return cmp.Or(t.flags(class)["publish-service"], configMap.String())
+}
+
+// Moved reports whether a switch has begun to lead the Services to minato.
+func (t *TakeOver) Moved() bool {
+	return slices.ContainsFunc(t.Services, func(s *corev1.Service) bool { return s.Labels[UsedBy+t.Class] != "" })
+}
+
+// pending reports whether a switch has still to stop ingress-nginx.
+func (t *TakeOver) pending() bool { return t.Pods != nil && t.Old != nil && !t.Old.Stopped }
+
+// Serves reports whether minato's pods serve an Ingress in the place of ingress-nginx.
+func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
+	class := source.Ingress(o).Class
+	return slices.ContainsFunc(t.policy.TakenOver(), func(own string) bool {
+		return own == class || class == "" && t.flags(own)["watch-ingress-without-class"] == "true"
+	})
+}
+
+// Ports returns the ports of minato's pods for those of a Service, and the ports of the Service that they lack.
+func (t *TakeOver) Ports(s *corev1.Service) (found []discoveryv1.EndpointPort, missing []corev1.ServicePort) {
+	for _, p := range s.Spec.Ports {
+		number, protocol := t.Old.target(p), cmp.Or(p.Protocol, corev1.ProtocolTCP)
+		if number == 0 {
+			continue
+		}
+		name := strings.ToLower(string(protocol)) + "-" + strconv.Itoa(int(number))
+		for scheme, usual := range map[string]int32{"http": 80, "https": 443} {
+			if protocol == corev1.ProtocolTCP && number == t.Old.Flags.Port(scheme+"-port", usual) {
+				name = scheme
+			}
+		}
+		own := t.Pods.Spec.Template.Spec.Containers[0].Ports
+		i := slices.IndexFunc(own, func(o corev1.ContainerPort) bool { return o.Name == name })
+		// The clients of a headless Service connect to the pods themselves.
+		if i < 0 || s.Spec.ClusterIP == corev1.ClusterIPNone && own[i].ContainerPort != number {
+			missing = append(missing, p)
+			continue
+		}
+		found = append(found, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &protocol, Port: &own[i].ContainerPort})
+	}
+	return found, missing
+}
+
+// Local reports whether a node passes the connections of a Service only to its own pods.
+func Local(s *corev1.Service) bool {
+	return s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+}
+
+// InCloud reports whether the load balancers of the cluster may be those of a cloud.
+func (c *Cluster) InCloud() bool { return slices.ContainsFunc(c.Nodes, inCloud) }

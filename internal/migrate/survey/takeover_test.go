@@ -1,0 +1,90 @@
+package survey_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"minato/internal/migrate/survey"
+	"minato/internal/migrate/survey/surveytest"
+)
+
+func runningPod(namespace, label, node string) string {
+	return "---\n{apiVersion: v1, kind: Pod, metadata: {namespace: " + namespace + ", name: a, labels: {" + label +
+		"}}, spec: {nodeName: " + node + "}, status: {phase: Running}}\n"
+}
+
+func TestWhatTheCheckSaysAboutATakeOver(t *testing.T) {
+	const front, open = "spec: {type: ClusterIP,", "  loadBalancerSourceRanges: [192.0.2.0/24]\n"
+	const publish, noFlags = ", --publish-service=$(POD_NAMESPACE)/controller", "take-over-flag: []"
+	apart := runningPod("edge", "app: nginx", "a") + runningPod("minato-system", "minato.io/class: nginx", "b")
+	sharing := "---\n{apiVersion: v1, kind: Service, metadata: {namespace: dns, name: a}, " +
+		"status: {loadBalancer: {ingress: [{ip: 198.51.100.1}]}}}\n"
+	ingress := func(class string) string {
+		return object("networking.k8s.io/v1", "Ingress", "shop", "more", "spec: {"+class+"}")
+	}
+	for name, c := range map[string]struct {
+		replace []string
+		more    string
+		want    string
+	}{
+		"nothing special": {},
+		"a closed Ingress": {replace: []string{"a: b", `nginx.ingress.kubernetes.io/enable-modsecurity: "true"`},
+			want: "blocks closed"},
+		"a second class of ingress-nginx": {more: ingress("ingressClassName: alias") + object("networking.k8s.io/v1",
+			"IngressClass", `""`, "alias", "spec: {controller: k8s.io/ingress-nginx}"), want: "blocks classes"},
+		"the class of another installation": {replace: []string{"class: nginx, take", "class: [nginx, inner], take"},
+			more: ingress("ingressClassName: inner"), want: "blocks classes"},
+		"Ingresses without a class": {replace: []string{publish, publish + ", --watch-ingress-without-class"},
+			more: ingress(""), want: "blocks classes"},
+		"a port of tcp-services": {replace: []string{"tcp-22", "udp-22"}, want: "blocks ports"},
+		"a headless Service":     {replace: []string{open, "  clusterIP: None\n"}, want: "blocks ports, blocks ports"},
+		"the host's network":     {replace: []string{"hostNetwork: false", "hostNetwork: true"}, want: "blocks host-ports"},
+		"host ports":             {replace: []string{"containerPort: 80}", "containerPort: 80, hostPort: 80}"}, want: "blocks host-ports"},
+		"Flux":                   {replace: []string{"team: edge", "helm.toolkit.fluxcd.io/name: a"}, want: "differs gitops"},
+		"a balancer with pods as targets": {want: "blocks pod-targets", replace: []string{"annotations: {}",
+			"annotations: {service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip}"}},
+
+		"a status with nodes":           {replace: []string{publish, ""}, want: "blocks status"},
+		"and a fixed one":               {replace: []string{publish, "", noFlags, "take-over-flag: [--publish-status-address=a.test]"}},
+		"the status of another Service": {replace: []string{publish, publish + "-2"}, want: "blocks status"},
+
+		"Local on other nodes":            {more: apart, want: "differs nodes"},
+		"Cluster on other nodes":          {replace: []string{"Policy: Local", "Policy: Cluster"}, more: apart + sharing},
+		"a Local NodePort on other nodes": {replace: []string{"LoadBalancer\n", "NodePort\n"}, more: apart, want: "blocks nodes"},
+		"a shared address with Local":     {more: sharing, want: "blocks shared-address"},
+
+		"an open Service of minato": {replace: []string{front, "spec: {type: LoadBalancer,"}, want: "blocks exposure"},
+		"with wider ranges": {want: "blocks exposure",
+			replace: []string{front, "spec: {type: LoadBalancer, loadBalancerSourceRanges: [192.0.0.0/16],"}},
+		"with narrower ranges": {replace: []string{front, "spec: {type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/25],"}},
+		"both are open":        {replace: []string{front, "spec: {type: LoadBalancer,", open, ""}},
+		"an internal balancer": {want: "blocks exposure", replace: []string{front, "spec: {type: LoadBalancer,", open, "",
+			"annotations: {}", "annotations: {networking.gke.io/load-balancer-type: Internal}"}},
+
+		"another ConfigMap": {replace: []string{"configmap: edge/controller", "configmap: a/b"}, want: "note no-controller"},
+		"a tenant's pods":   {replace: []string{"minato-system", "tenant"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			api, _ := surveytest.Fake(t, kubeadmCluster(t)+strings.NewReplacer(c.replace...).Replace(surveytest.TakeOver)+c.more)
+			cluster, err := survey.Read(t.Context(), api)
+			if err != nil {
+				t.Fatal(err)
+			}
+			report := survey.Check(cluster)
+			var got []string
+			for _, f := range report.Findings {
+				if f.Class == "nginx" {
+					got = append(got, string(f.Level)+" "+f.Topic)
+				}
+			}
+			if strings.Join(got, ", ") != c.want {
+				t.Errorf("got %v, want %s: %v", got, c.want, report.Findings)
+			}
+			movable := !strings.HasPrefix(c.want, "blocks") && !slices.Contains([]string{"another ConfigMap", "a tenant's pods"}, name)
+			if strings.HasSuffix(report.Next, ",ingress") != movable {
+				t.Errorf("the next command is %s", report.Next)
+			}
+		})
+	}
+}
