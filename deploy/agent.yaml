@@ -91,7 +91,6 @@ spec:
         - {name: state, mountPath: /var/lib/minato-agent}
         - {name: settings, mountPath: /host/proc/sys/net}
         - {name: xtables-lock, mountPath: /run/xtables.lock}
-        - {name: bodies, mountPath: /tmp}
       volumes:
       - name: config
         configMap: {name: minato-agent}
@@ -103,5 +102,3 @@ spec:
         hostPath: {path: /proc/sys/net, type: Directory}
       - name: xtables-lock # shared by all programs that change iptables
         hostPath: {path: /run/xtables.lock, type: FileOrCreate}
-      - name: bodies # buffered request bodies
-        emptyDir: {sizeLimit: 2Gi}

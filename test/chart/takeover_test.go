@@ -85,21 +85,16 @@ func TestTheObjectsOfAMovedAddressCannotBeDeleted(t *testing.T) {
 	}
 }
 
-func TestOnlyHTTPProxiesHaveRoomForRequestBodies(t *testing.T) {
-	for components, agents := range map[string]bool{"[proxy]": false, "[proxy, ingress]": true} {
-		all := installation{values: "agent: {components: " + components + "}"}.objects(t)
-		for pod, want := range map[*corev1.PodSpec]bool{
-			&get[*appsv1.DaemonSet](t, all, "DaemonSet minato-system/minato-agent").Spec.Template.Spec:     agents,
-			&get[*appsv1.Deployment](t, all, "Deployment minato-system/minato-ingress").Spec.Template.Spec: true,
-			&get[*appsv1.Deployment](t, all, "Deployment kube-system/minato-dns").Spec.Template.Spec:       false,
-		} {
-			mount := slices.Contains(pod.Containers[0].VolumeMounts, corev1.VolumeMount{Name: "bodies", MountPath: "/tmp"})
-			volume := slices.ContainsFunc(pod.Volumes, func(v corev1.Volume) bool {
-				return v.Name == "bodies" && v.EmptyDir.SizeLimit.String() == "2Gi"
-			})
-			if mount != want || volume != want {
-				t.Errorf("with %s, %s has the volume: %t, at /tmp: %t", components, pod.ServiceAccountName, volume, mount)
-			}
+func TestOnlyIngressPodsHaveRoomForRequestBodies(t *testing.T) {
+	all := installation{}.objects(t)
+	for name, want := range map[string]bool{"minato-system/minato-ingress": true, "kube-system/minato-dns": false} {
+		pod := get[*appsv1.Deployment](t, all, "Deployment "+name).Spec.Template.Spec
+		mount := slices.Contains(pod.Containers[0].VolumeMounts, corev1.VolumeMount{Name: "bodies", MountPath: "/tmp"})
+		volume := slices.ContainsFunc(pod.Volumes, func(v corev1.Volume) bool {
+			return v.Name == "bodies" && v.EmptyDir.SizeLimit.String() == "2Gi"
+		})
+		if mount != want || volume != want {
+			t.Errorf("%s has the volume: %t, at /tmp: %t", name, volume, mount)
 		}
 	}
 }

@@ -92,9 +92,6 @@ spec:
         - {name: state, mountPath: /var/lib/minato-agent}
         - {name: settings, mountPath: /host/proc/sys/net}
         - {name: xtables-lock, mountPath: /run/xtables.lock}
-        {{- if has "ingress" .Values.agent.components }}
-        - {name: bodies, mountPath: /tmp}
-        {{- end }}
       volumes:
       - name: config
         configMap: {name: minato-agent}
@@ -106,8 +103,4 @@ spec:
         hostPath: {path: /proc/sys/net, type: Directory}
       - name: xtables-lock # shared by all programs that change iptables
         hostPath: {path: /run/xtables.lock, type: FileOrCreate}
-      {{- if has "ingress" .Values.agent.components }}
-      - name: bodies # buffered request bodies
-        emptyDir: {sizeLimit: 2Gi}
-      {{- end }}
 {{- end }}
