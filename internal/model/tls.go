@@ -190,11 +190,12 @@ type Handshake struct {
 	NoTickets bool          // sessions are not resumed
 	// RejectUnknown refuses the handshake if no Ingress has rules for the server name.
 	RejectUnknown bool
+	Staple        bool // the certificate comes with the answer of its OCSP responder
 }
 
-// IsZero reports whether h narrows nothing.
+// IsZero reports whether h changes nothing.
 func (h Handshake) IsZero() bool {
-	return h.Versions == 0 && h.Suites == 0 && len(h.Curves) == 0 && !h.NoTickets && !h.RejectUnknown
+	return h.Versions == 0 && h.Suites == 0 && len(h.Curves) == 0 && !h.NoTickets && !h.RejectUnknown && !h.Staple
 }
 
 // Accepts reports whether a handshake with these settings can have a result.

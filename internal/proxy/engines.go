@@ -35,7 +35,7 @@ func (a *acceptor) enginesFor(c model.Connections) *engines {
 	cfg, chain := &a.server.cfg, a.front.chain
 	silence, idle := cfg.Timeouts.Client, cmp.Or(c.Idle, cfg.Timeouts.Idle)
 	head := cmp.Or(c.Head, silence)
-	e := &engines{tls: newTerminator(a.front.plan, cfg.Default),
+	e := &engines{tls: newTerminator(a.front.plan, cfg.Default, a.server.staples),
 		own:      &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log},
 		standard: nethttp.NewServer(a.life, chain, head, silence, idle, cfg.Log)}
 	if c.NoHTTP2 {

@@ -17,6 +17,9 @@ func (t *terminator) configFor(h model.Handshake, clients *model.ClientAuth) *tl
 	if h.Suites != 0 {
 		config.CipherSuites = h.Suites.IDs()
 	}
+	if h.Staple {
+		config.GetCertificate = t.stapledCertificate
+	}
 	if h.RejectUnknown { // without a certificate, crypto/tls sends the same alert as nginx
 		config.GetCertificate, config.SessionTicketsDisabled = nil, true
 	}
@@ -29,4 +32,14 @@ func (t *terminator) configFor(h model.Handshake, clients *model.ClientAuth) *tl
 		}
 	}
 	return config
+}
+
+func (t *terminator) stapledCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	c, err := t.config.GetCertificate(hello)
+	if err != nil {
+		return nil, err
+	}
+	stapled := *c // other classes share the default certificate
+	stapled.OCSPStaple = t.staples.answerFor(c.Certificate)
+	return &stapled, nil
 }

@@ -15,6 +15,7 @@
 //	proxyprotocol.go  reads who the client of a load balancer is
 //	tls.go            terminates TLS, or leaves that to a backend; certificate.go makes the default certificate
 //	gatewaytls.go     decides the same by the listeners of a Gateway
+//	staple.go         keeps the answers of OCSP responders for handshakes
 //	classmetrics.go   has the metrics with the names of ingress-nginx
 package proxy
 
@@ -140,6 +141,7 @@ type Server struct {
 	fronts            classFronts
 
 	streams *stream.Server
+	staples *stapler
 
 	newest atomic.Pointer[model.Snapshot] // for the source ranges, which hold from Withdraw on
 
@@ -174,6 +176,7 @@ func New(cfg Config) (*Server, error) {
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
 	dialer.Names, s.streams = s.chain.Names, newStreams(s)
+	s.staples = &stapler{life: life, post: s.chain.Names.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
 	s.Collector = newCollector(s)
 	s.routes.Store(&filter.Routes{Plan: s.planned, Pools: upstream.NewPools(dialer)})
 	s.state.Store(&state{})
@@ -286,6 +289,7 @@ func (s *Server) lastTimes() (grace, lingering time.Duration) {
 // close ends every connection to backends.
 func (s *Server) close() {
 	s.end()
+	s.staples.running.Wait()
 	for _, chain := range s.chains() {
 		chain.Close()
 	}

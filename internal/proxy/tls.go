@@ -22,16 +22,17 @@ var cipherSuites = []uint16{
 
 // terminator terminates TLS, with the certificates of the current plan.
 type terminator struct {
-	plan   func() *route.Plan
-	config *tls.Config
+	plan    func() *route.Plan
+	config  *tls.Config
+	staples *stapler
 
 	listeners listenerConfigs
 }
 
-func newTerminator(plan func() *route.Plan, fallback *tls.Certificate) *terminator {
-	t := &terminator{plan: plan}
-	t.config = &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites, NextProtos: []string{"h2", "http/1.1"},
-		GetConfigForClient: t.decide,
+func newTerminator(plan func() *route.Plan, fallback *tls.Certificate, staples *stapler) *terminator {
+	t := &terminator{plan: plan, staples: staples}
+	t.config = &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites,
+		NextProtos: []string{"h2", "http/1.1"}, GetConfigForClient: t.decide,
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			c := plan().Port(route.IngressPort(true)).Certificate(table.Hostname(hello.ServerName))
 			if c == nil {

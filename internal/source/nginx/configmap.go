@@ -166,7 +166,7 @@ func (g *Global) namedMap(by string, name model.ObjectName) (data map[string]str
 // unsupportedKeys change something for requests in ingress-nginx, unless they are off. Keys that are read are not
 // looked up here.
 const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelemetry limit-conn-zone-variable " +
-	"main-snippet stream-snippet retry-non-idempotent use-geoip2 enable-ocsp"
+	"main-snippet stream-snippet retry-non-idempotent use-geoip2"
 
 // ignore records a key that nobody has read.
 func (g *Global) ignore(key, value string) {

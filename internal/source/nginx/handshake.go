@@ -15,17 +15,15 @@ func (g *Global) readTLS(keys *reader) {
 	t := &g.TLS
 	t.OtherNamespaces, t.OwnPathsOnly = keys.flag("allow-cross-namespace-resources"), keys.flag("proxy-ssl-location-only")
 	t.Suites, t.Curves = keys.suites("ssl-ciphers", model.ClientSuites), keys.curves("ssl-ecdh-curve")
-	t.RejectUnknown = keys.flag("ssl-reject-handshake")
+	t.RejectUnknown, t.Staple = keys.flag("ssl-reject-handshake"), keys.flag("enable-ocsp")
 	// minato has no cache of sessions, so tickets take its place unless they are turned off.
 	t.NoTickets = !keys.flagOr("ssl-session-tickets", keys.flagOr("ssl-session-cache", true))
 	var ok bool
 	if t.Versions, ok = keys.versions("ssl-protocols"); !ok {
 		g.Closed.All = append(g.Closed.All, "ssl-protocols (it is not a list like \"TLSv1.2 TLSv1.3\")")
 	}
-	for _, key := range []string{"enable-ocsp", "ssl-early-data"} { // if they are on, they are reported as without effect
-		if turnsOff(keys.annotations[Prefix+key]) {
-			keys.satisfied(key)
-		}
+	if turnsOff(keys.annotations[Prefix+"ssl-early-data"]) { // if it is on, it is reported as without effect
+		keys.satisfied("ssl-early-data")
 	}
 }
 

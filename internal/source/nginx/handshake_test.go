@@ -56,7 +56,9 @@ func TestKeysAboutTLS(t *testing.T) {
 		{"ssl-session-cache", "false", is{NoTickets: true}, ""},
 		{"ssl-reject-handshake", "true", is{RejectUnknown: true}, ""},
 		{"enable-ocsp", "false", is{}, ""},
-		{"enable-ocsp", "true", is{}, "enable-ocsp"},
+		{"enable-ocsp", "true", is{Staple: true}, ""},
+		{"ssl-early-data", "false", is{}, ""},
+		{"ssl-early-data", "true", is{}, "ssl-early-data"},
 		{"ssl-dh-param", "default/dh", is{}, "ssl-dh-param"},
 	} {
 		g := ReadConfigMap(model.ObjectName{Name: "m"}, map[string]string{c.key: c.value})
