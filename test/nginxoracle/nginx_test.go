@@ -177,8 +177,8 @@ http {` + variableMaps + withDefaults(defaults, d.http))
 	}
 	for _, s := range servers {
 		listen := d.listen + map[bool]string{true: " default_server"}[s.name == "_"]
-		fmt.Fprintf(&text, "server {\nserver_name %s;\nlisten %s:80 %s;\nlisten %[2]s:443 ssl http2 %[3]s;\n%s\n", s.name,
-			proxyAddr, listen, s.directives)
+		fmt.Fprintf(&text, "server {\nserver_name %s;\nlisten %s:80 %s;\nlisten %[2]s:443 ssl %[3]s %s;\n%s\n", s.name,
+			proxyAddr, listen, map[bool]string{true: "http2"}[c.keys["use-http2"] != "false"], s.directives)
 		for _, l := range s.locations {
 			text.WriteString(l.String())
 		}
