@@ -13,7 +13,9 @@ import (
 type Snippet struct {
 	Steps     []SnippetStep // run in their order, before access control
 	Locations []SnippetLocation
-	AuthSteps []SnippetStep // run in place of the question to the server of auth-url, which is asked unless they answer
+	AuthSteps []SnippetStep  // run in place of the question to the server of auth-url, which is asked unless they answer
+	Pass      *SnippetPass   // gets the requests that no step answers; nil: none
+	Passes    []*SnippetPass // of all blocks in a whole snippet
 	// Closed says why the requests that come here get error 503: a directive may protect them, and is not known.
 	Closed  string
 	Written string // the text of a whole snippet
@@ -90,6 +92,9 @@ type SnippetSettings struct {
 	Type      string // of the proxy's own answers
 	Addresses []AddressRule
 	Unlogged  bool
+
+	PassHeaders  []Header      // for the server of a Pass
+	Substitution *Substitution // nil: none
 }
 
 // Expires says how long clients may keep a response.
@@ -116,6 +121,10 @@ func (s SnippetSettings) Inside(outer SnippetSettings) SnippetSettings {
 	s.Headers, s.Input = InheritHeaders(outer.Headers, s.Headers), slices.Concat(outer.Input, s.Input)
 	s.Expires, s.Type = cmp.Or(s.Expires, outer.Expires), cmp.Or(s.Type, outer.Type)
 	s.Unlogged = s.Unlogged || outer.Unlogged
+	s.Substitution = s.Substitution.inside(outer.Substitution)
+	if len(s.PassHeaders) == 0 {
+		s.PassHeaders = outer.PassHeaders
+	}
 	if len(s.Hidden) == 0 {
 		s.Hidden = outer.Hidden
 	}
@@ -141,7 +150,9 @@ func (s *Snippet) Then(next *Snippet) *Snippet {
 	out := &Snippet{Steps: slices.Concat(s.Steps, next.Steps), Locations: slices.Concat(s.Locations, next.Locations),
 		AuthSteps: s.AuthSteps, Closed: cmp.Or(s.Closed, next.Closed), SnippetSettings: next.Inside(s.SnippetSettings)}
 	out.Headers, out.Hidden = slices.Concat(s.Headers, next.Headers), slices.Concat(s.Hidden, next.Hidden)
-	out.Addresses = slices.Concat(s.Addresses, next.Addresses)
+	out.Addresses, out.Passes = slices.Concat(s.Addresses, next.Addresses), slices.Concat(s.Passes, next.Passes)
+	out.PassHeaders = slices.Concat(s.PassHeaders, next.PassHeaders)
+	out.Substitution = s.Substitution.then(next.Substitution)
 	return out
 }
 
@@ -150,9 +161,10 @@ func (s *Snippet) Runs() bool { return s != nil && len(s.Steps)+len(s.Locations)
 
 // Refuses reports whether steps or locations may keep requests from the backends.
 func (s *Snippet) Refuses() bool {
-	return s != nil && (s.Closed != "" || len(s.Locations) > 0 || slices.ContainsFunc(s.Steps, func(p SnippetStep) bool {
+	refuses := func(p SnippetStep) bool {
 		return p.Return != nil || p.Rewrite != nil && !p.Rewrite.Break || p.If != nil && p.If.Then.Refuses()
-	}))
+	}
+	return s != nil && (s.Closed != "" || s.Pass != nil || len(s.Locations) > 0 || slices.ContainsFunc(s.Steps, refuses))
 }
 
 // ClosedParts returns the reasons of all blocks that are closed.
@@ -200,6 +212,12 @@ func (s *Snippet) String() string {
 	}
 	if s.Expires != nil {
 		all = append(all, "expires")
+	}
+	if s.Substitution != nil {
+		all = append(all, "sub_filter")
+	}
+	if s.Pass != nil {
+		all = append(all, s.Pass.Written)
 	}
 	return strings.Join(all, "; ")
 }

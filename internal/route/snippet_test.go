@@ -65,7 +65,7 @@ func TestAnUnknownDirectiveClosesOnlyWhatItCouldProtect(t *testing.T) {
 		{"configuration-snippet", "set $remote_addr 10.0.0.1;", "503 503 503 b/b", "$remote_addr"},
 		{"configuration-snippet", "set $force_ssl_redirect true;", "503 503 503 b/b", "$force_ssl_redirect"},
 		{"configuration-snippet", strings.Repeat("set $a b;", 2001), "503 503 503 b/b", "more than 2000"},
-		{"configuration-snippet", "sub_filter a b; gzip on;", "a/ a/ a/lua b/b", "no effect: gzip, sub_filter"},
+		{"configuration-snippet", "sub_filter a b; gzip on;", "a/ a/ a/lua b/b", "no effect: gzip"},
 		{"configuration-snippet", "if ($pid) { add_header A b; }", "a/ a/ a/lua b/b", "no effect: if"},
 		{"server-snippet", "location /lua { expires 1y; }", "a/ a/ a/lua b/b", "no effect: location"},
 	} {

@@ -66,11 +66,7 @@ func (x *exchange) encode(coding compress.Coding, level int) (done bool) {
 	body.Length = message.Unknown
 	h.Set("Content-Encoding", coding.String())
 	h.Del("Accept-Ranges")
-	if tag := h.Get("ETag"); strings.HasPrefix(tag, `"`) { // the bytes are others now
-		h.Set("ETag", "W/"+tag)
-	} else if !strings.HasPrefix(tag, "W/") {
-		h.Del("ETag")
-	}
+	weakenETag(h)
 	return true
 }
 

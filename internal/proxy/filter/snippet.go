@@ -42,6 +42,15 @@ func changeInput(x *exchange) bool {
 	return false
 }
 
+// dropForwarding leaves the header for the server of a proxy_pass as nginx has it by default, but without what the
+// client says of itself.
+func (x *exchange) dropForwarding() {
+	h := &x.out.Header
+	*h = slices.DeleteFunc(*h, func(f message.Field) bool { return replaced.Has(f.Name) && !f.Is(passesHeader) })
+	replaceField(h, "X-Forwarded-*", "")
+	replace(h, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
+}
+
 // replaceField sets a field, or removes it if the value is empty. A name that ends with "*" is a beginning of names.
 func replaceField(h *message.Header, name, value string) {
 	if start, wildcard := strings.CutSuffix(name, "*"); wildcard {

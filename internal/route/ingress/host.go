@@ -62,6 +62,9 @@ func (h *host) finish() *table.Host {
 			ordered = append(ordered, compiled)
 		}
 	}
+	if h.server != nil {
+		h.addRule(h.server)
+	}
 	out.Rules = table.NewRules(ordered...)
 	return out
 }
@@ -192,7 +195,11 @@ func (h *host) addRoot(rules []claimedRule) {
 			return
 		}
 		r.Backends, r.ErrorPool = nil, table.PoolName{}
-		r.changePolicy(func(p *model.RoutePolicy) { p.Answer, p.Access = &model.Answer{Status: 404}, nil })
+		r.changePolicy(func(p *model.RoutePolicy) {
+			if p.Answer = (&model.Answer{Status: 404}); len(p.Snippet.Passes) == 0 { // their servers need its protection
+				p.Access = nil
+			}
+		})
 	}
 	r.Written = "/"
 	h.add(r)

@@ -3,6 +3,7 @@ package table
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"reflect"
 	"strconv"
 	"strings"
@@ -113,13 +114,14 @@ func (r *Rule) Pools() (all []PoolUse) {
 	if !r.ErrorPool.IsZero() {
 		all = append(all, PoolUse{r.ErrorPool, r.Source})
 	}
-	return all
+	return append(append(all, r.passPools()...), r.Server.passPools()...)
 }
 
 // PoolName names one port of a Service: by number, by name, or by neither for the first one. Rules that talk to the
 // endpoints in different ways have different pools.
 type PoolName struct {
 	Service  model.ServiceName
+	Host     string // a name or an address that takes the place of Service
 	Port     uint16
 	PortName string
 	Upstream model.Upstream
@@ -132,6 +134,8 @@ func (n PoolName) IsZero() bool { return n == PoolName{} }
 
 func (n PoolName) String() string {
 	switch {
+	case n.Host != "":
+		return net.JoinHostPort(n.Host, n.ServicePort())
 	case n.Service.Name == "":
 		return "nothing"
 	case n.PortName != "":
@@ -159,7 +163,7 @@ func (n PoolName) Compare(o PoolName) int {
 		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.Connect, b.Connect), cmp.Compare(a.Read, b.Read),
 		model.CompareBool(n.NoExternalNames, o.NoExternalNames), model.CompareBool(a.ClusterIP, b.ClusterIP),
 		cmp.Compare(a.Send, b.Send), comparePointers(a.Trust, b.Trust), comparePointers(a.Client, b.Client),
-		a.TLS.Compare(b.TLS))
+		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, o.Host))
 }
 
 // comparePointers gives an order that agrees with ==, which one by content would not.

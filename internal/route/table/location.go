@@ -15,7 +15,7 @@ type place struct {
 // findPlace chooses between locations and the rule for a path, which may be nil. As in nginx, an exact path comes
 // first, then the first regular expression, then the longest beginning.
 func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, error) {
-	var longest *model.SnippetLocation
+	var longest, withSlash *model.SnippetLocation
 	for i := range all {
 		switch l := &all[i]; {
 		case l.Type == model.PathExact && l.Path == path:
@@ -23,6 +23,8 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 		case l.Type == model.PathStart && strings.HasPrefix(path, l.Path) &&
 			(longest == nil || len(l.Path) > len(longest.Path)):
 			longest = l
+		case lacksSlash(l, path):
+			withSlash = l
 		}
 	}
 	best := place{rule: rule}
@@ -31,6 +33,10 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 			return best, nil // ingress-nginx also makes an exact location of a Prefix
 		}
 		rule = nil // for nginx, "/a/" is not for "/a"
+	}
+	if withSlash != nil && (longest == nil || longest.Path != path) &&
+		(rule == nil || rule.Type != model.PathStart || rule.Path != path) {
+		return place{location: withSlash}, nil
 	}
 	if longest != nil && beats(longest, rule) {
 		if best = (place{location: longest}); longest.NoRegex {
@@ -61,5 +67,6 @@ func beats(l *model.SnippetLocation, rule *Rule) bool {
 	if rule.Type == model.PathPrefix {
 		length++ // for its slash
 	}
-	return len(l.Path) > length || len(l.Path) == length && (l.Runs() || l.Closed != "" || len(l.Addresses) > 0)
+	return len(l.Path) > length || len(l.Path) == length &&
+		(l.Runs() || l.Pass != nil || l.Closed != "" || len(l.Addresses) > 0)
 }

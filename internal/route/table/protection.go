@@ -42,7 +42,7 @@ func stricterOf(first, other Result) (stricter Result, ok bool) {
 	case b == nil || !b.Restricts() || a != nil && a.Covers(b):
 		return first, true
 	case !b.Stops() && b.Run != nil && (b.Run.Rewritten || len(b.Rewrite) > 0): // its path is made of the other reading
-	case !b.Stops() && a != nil && a.Run != nil && a.Run.Rewritten:
+	case !b.Stops() && (a != nil && a.Run != nil && a.Run.Rewritten || b.Run != nil && b.Run.Pass != nil):
 	case a == nil || b.Covers(a):
 		return other, true
 	}

@@ -121,6 +121,9 @@ func (r *Rule) Groups(path Path) []string {
 // RewritePath returns the path for the backend. Like every path, it is brought into its normal form, so that parts of a
 // request cannot become steps to other folders. It returns ErrPath if that is impossible.
 func (r *Rule) RewritePath(path Path) (Path, error) {
+	if r.Run != nil && r.Run.target.Escaped != "" {
+		return r.Run.target, nil
+	}
 	if r.Run != nil && r.Run.Rewritten {
 		path = r.Run.Path
 	}

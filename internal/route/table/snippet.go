@@ -115,13 +115,17 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	}
 	s := cmp.Or(rule.Policy.Snippet, noSnippet)
 	settings := s.SnippetSettings
-	settings.Headers = rule.Policy.ResponseHeaders
+	settings.Headers, settings.PassHeaders = rule.Policy.ResponseHeaders, nil
 	nested, err := findPlace(s.Locations, nil, r.Path.Match)
 	if err != nil {
 		return nil, err
 	}
 	if nested.location != nil {
-		return r.enterLocation(value, nested.location, rule, settings)
+		out, err := r.enterLocation(value, nested.location, rule, settings)
+		if err == nil && r.Pass != nil {
+			err = r.askAuthSteps(value, out, s.AuthSteps)
+		}
+		return out, err
 	}
 	stopped, err := r.steps(value, s.Steps)
 	if err != nil {
@@ -140,10 +144,10 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	if stopped {
 		out.Rewrite, out.Policy.RewriteQuery = nil, nil
 	}
-	if r.answer == nil && len(s.AuthSteps) > 0 && out.Policy.Access != nil && out.Policy.Access.External != nil {
-		err = r.askAuthSteps(value, out, s.AuthSteps)
+	if to := r.passOf(s); to != nil && out.Policy.Answer == nil {
+		r.divert(out, to)
 	}
-	return out, err
+	return out, r.askAuthSteps(value, out, s.AuthSteps)
 }
 
 // matchRule takes the groups of the rule's expression.
@@ -163,6 +167,9 @@ func (r *runner) matchRule() error {
 
 // askAuthSteps changes the access control of out if the steps answer in place of the server of auth-url.
 func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetStep) error {
+	if r.answer != nil || out.Policy.Access == nil || out.Policy.Access.External == nil {
+		return nil
+	}
 	groups, ofPath := r.groups, r.groupsOfPath
 	_, err := r.steps(value, steps)
 	r.groups, r.groupsOfPath = groups, ofPath
@@ -185,11 +192,11 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 	return nil
 }
 
-// enterLocation runs a location of a snippet, which has no backend. It returns nil if the request goes elsewhere.
+// enterLocation runs a location of a snippet. It returns nil if the request goes elsewhere.
 func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Rule,
 	outer model.SnippetSettings) (*Rule, error) {
 	r.Where = l.Written
-	settings := l.Inside(outer)
+	settings, rewrites := l.Inside(outer), r.rewrites
 	if l.Pattern != nil {
 		if _, err := r.match(l.Pattern, r.Path.Match, true); err != nil {
 			return nil, err
@@ -202,6 +209,11 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 		r.answer = notFound
 	case l.Closed != "":
 		r.closed, r.answer = l.Closed, unavailable
+	case lacksSlash(l, r.Path.Match):
+		to := model.Text{{Literal: Escape(l.Path)}, {Variable: "is_args"}, {Variable: "args"}}
+		if err := r.give(value, 301, to, nil); err != nil {
+			return nil, err
+		}
 	case nested.location != nil:
 		return r.enterLocation(value, nested.location, of, settings)
 	default:
@@ -211,6 +223,12 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 	}
 	if r.answer == nil && r.denied(value, settings.Addresses) {
 		r.answer = forbidden
+	}
+	if to := r.passOf(l.Snippet); to != nil && r.answer == nil {
+		if r.rewrites > rewrites {
+			return r.passOn(to, "", of, settings)
+		}
+		return r.passOn(to, l.Path, of, settings)
 	}
 	r.answer = cmp.Or(r.answer, notFound) // nginx would look for a file, and ingress-nginx has none
 	return r.ownAnswer(of, settings), nil

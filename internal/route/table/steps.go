@@ -19,6 +19,10 @@ type Run struct {
 	NewQuery  bool
 	Query     string // with NewQuery: that for the backend, with "?" before it
 
+	Pass  *model.SnippetPass // that gets the request; nil: none
+	Plain bool               // its server gets none of the usual headers of the proxy
+
+	target       Path // for the server of Pass; zero: the same as for a backend
 	variables    map[string]string
 	groups       []string
 	groupsOfPath bool // they are without escapes
@@ -44,6 +48,8 @@ func (r *Run) Value(name string) (value string, ok bool) {
 		return r.variables[name], true
 	case name == "uri" || name == "document_uri":
 		return r.Path.Match, true
+	case name == "proxy_host" && r.Pass != nil:
+		return r.Pass.Authority, true
 	case r.NewQuery:
 		return QueryValue(r.Query, name)
 	}
@@ -80,10 +86,11 @@ type runner struct {
 	rule, server *Rule // each may be nil
 	sent         Path  // by the client
 
-	moved  bool           // the location must be searched again
-	branch *model.Snippet // of the last "if" that held
-	answer *model.Answer
-	closed string
+	rewrites int
+	moved    bool           // the location must be searched again
+	branch   *model.Snippet // of the last "if" that held
+	answer   *model.Answer
+	closed   string
 }
 
 func (r *runner) value(request Variables, name string) string {
@@ -224,7 +231,7 @@ func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool
 	}
 	r.setQuery(query)
 	r.Path, err = ParsePath(Escape("/" + strings.TrimPrefix(to, "/")))
-	r.Rewritten, r.moved = true, !w.Break
+	r.Rewritten, r.moved, r.rewrites = true, !w.Break, r.rewrites+1
 	return w.Last || w.Break, err
 }
 

@@ -39,6 +39,7 @@ type compiled struct {
 	buffering                 string
 	satisfy                   string
 	maps                      map[string]*model.VariableMap
+	upstreams                 []string
 }
 
 // compiler compiles one snippet.
@@ -49,6 +50,7 @@ type compiler struct {
 	needless, lacking       []string
 	regexSize, backtracking int
 	steps                   int
+	passes                  []*model.SnippetPass
 }
 
 // maxSteps bounds the work for a request: the steps, locations, headers and address rules of a snippet.
@@ -68,7 +70,7 @@ func (r *reader) compile(name string, at place) compiled {
 	}
 	c := compiler{r: r, name: name}
 	c.Snippet = c.block(all, at)
-	c.Written = text
+	c.Written, c.Passes = text, c.passes
 	if c.steps > maxSteps {
 		return compiled{Snippet: &model.Snippet{Closed: fmt.Sprintf("it has more than %d directives", maxSteps)}}
 	}
@@ -79,6 +81,9 @@ func (r *reader) compile(name string, at place) compiled {
 	if len(c.lacking) > 0 {
 		r.problem(name, "these directives have no effect: %s", list(c.lacking))
 	}
+	if len(c.passes) > 0 { // they inherit it
+		c.needless = slices.DeleteFunc(c.needless, func(d string) bool { return strings.HasPrefix(d, "proxy_set_header") })
+	}
 	if len(c.needless) > 0 {
 		r.hint(name, "these directives are not needed: %s", list(c.needless))
 	}
@@ -88,6 +93,10 @@ func (r *reader) compile(name string, at place) compiled {
 // block compiles directives. One that is not known may protect, so it closes the block.
 func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 	s := new(model.Snippet)
+	all, err := c.pass(s, all, at)
+	if err != nil {
+		s.Closed = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
+	}
 	for _, d := range all {
 		if !tunes(d) && !lacking(d) && d.Name != "expires" {
 			c.steps++
@@ -104,10 +113,15 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 
 // inner compiles the block of a location or a condition.
 func (c *compiler) inner(all []nginxconf.Directive, at place, written string) *model.Snippet {
+	passes := len(c.passes)
 	s := c.block(all, at)
+	if s.Pass != nil && s.Pass.Path != "" && strings.HasPrefix(written, "location ~") {
+		s.Closed = "its proxy_pass cannot have a path beside a regular expression"
+	}
 	if s.Closed == "" {
 		return s
 	}
+	c.passes = c.passes[:passes]
 	whose := "annotation " + Prefix + c.name
 	if c.r.configMap != "" {
 		whose = "key " + c.name + " of " + c.r.configMap
@@ -130,6 +144,8 @@ func (c *compiler) directive(s *model.Snippet, d nginxconf.Directive, at place) 
 		return nil
 	case setsAuthVariable(d) && (at == inRule || at == inAuth), at == inRule && passesCookie(d):
 		return nil
+	case d.Name == "upstream" && at == inHTTP:
+		c.upstreams, err = append(c.upstreams, strings.ToLower(strings.Join(d.Args, " "))), errUnknown
 	case d.HasBlock:
 		err = errUnknown
 	case at != inHTTP && slices.Contains([]string{"set", "rewrite", "return", "break"}, d.Name):

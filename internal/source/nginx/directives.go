@@ -69,7 +69,7 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 	}
 	switch name := d.Name; {
 	case name == "proxy_set_header", name == "grpc_set_header":
-		return c.backendHeader(d, at)
+		return c.backendHeader(s, d, at)
 	case at >= inAuth, at == inServerIf:
 		return errUnknown
 	case name == "add_header", name == "more_set_headers", name == "more_clear_headers":
@@ -83,6 +83,8 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 		return err
 	case name == "proxy_hide_header" && headerName.MatchString(one):
 		s.Hidden = append(s.Hidden, one)
+	case strings.HasPrefix(name, "sub_filter") && at != inIf:
+		return c.substitution(s, d)
 	case name == "expires":
 		s.Expires, err = parseExpires(one)
 	case name == "default_type" && headerValue.MatchString(one):
@@ -139,7 +141,7 @@ func (c *compiler) pathSetting(name, value string) (err error) {
 }
 
 // backendHeader reads a header for the backend. The backend may trust it, so one that cannot be set closes its block.
-func (c *compiler) backendHeader(d nginxconf.Directive, at place) error {
+func (c *compiler) backendHeader(s *model.Snippet, d nginxconf.Directive, at place) error {
 	if len(d.Args) != 2 || !headerName.MatchString(d.Args[0]) || oneLine(d.Args[1]) != d.Args[1] {
 		return errArguments
 	}
@@ -149,11 +151,13 @@ func (c *compiler) backendHeader(d nginxconf.Directive, at place) error {
 		return nil // the proxy sets them as they are needed
 	case connectionHeaders.MatchString(name), at == inAuth && name == "Host":
 		return errors.New("the proxy decides about the header " + name)
-	case at == inLocation: // it has no backend
+	case at == inLocation:
+		c.passHeader(s, d, name)
 		return nil
 	case at == inIf || at == inServerIf || at == inAuthIf:
 		return errUnknown
 	case at == inHTTP, at == inServer && (c.r.class != nil || !ownHeaders.MatchString(name)):
+		c.passHeader(s, d, name)
 		c.needless = append(c.needless, d.Name+" (the paths of Ingresses do not inherit it)")
 		return nil
 	}

@@ -101,7 +101,7 @@ func (r *reader) snippets() {
 	r.addAddresses(s.Addresses, own.satisfy)
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, s.Headers...)
 	if len(s.Steps) > 0 && s.Steps[0].Return != nil && len(s.Locations) == 0 {
-		r.Policy.Answer, s.Steps = s.Steps[0].Return, nil
+		r.Policy.Answer, s.Steps, s.Passes = s.Steps[0].Return, nil, nil
 	}
 	s.Headers, s.Closed = nil, ""
 	if s.String() != "" || s.Type != "" || s.Unlogged {
@@ -177,6 +177,7 @@ func (r *reader) authSnippet() []model.Header {
 // classSnippets is what the Ingresses of a class need of the snippets in its ConfigMap.
 type classSnippets struct {
 	location  compiled
+	upstreams []string          // their names
 	variables map[string]string // see reader.authVariables
 }
 
@@ -197,7 +198,8 @@ func (g *Global) readSnippets(keys *reader) {
 	top := compile("http-snippet", inHTTP)
 	g.Snippets = model.ControllerSnippets{HTTP: top.Snippet, Maps: top.maps,
 		Server: compile("server-snippet", inServer).Snippet}
-	g.snippets = classSnippets{location: compile("location-snippet", inRule), variables: keys.authVariables}
+	g.snippets = classSnippets{location: compile("location-snippet", inRule), variables: keys.authVariables,
+		upstreams: top.upstreams}
 	if s := g.Snippets.Server; s != nil {
 		for i := range s.Locations {
 			s.Locations[i].Late = true
