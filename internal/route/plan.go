@@ -121,6 +121,9 @@ func rulesOf(h *table.Host) []*table.Rule {
 	if h == nil {
 		return nil
 	}
+	if h.Server != nil { // its snippet may name pools
+		return append(slices.Clip(h.AllRules()), h.Server)
+	}
 	return h.AllRules()
 }
 

@@ -35,6 +35,9 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 	p := &Pool{Name: n, Verdict: model.Reject}
 	svc := s.Service(n.Service)
 	switch {
+	case n.Host != "":
+		p.External, p.Verdict = External{n.Host, n.Port}, model.Forward
+		return p
 	case n.Service.Name == "":
 		p.Problem = "requests get error 503, because only a Service can be a backend; name one"
 		return p

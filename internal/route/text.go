@@ -110,7 +110,9 @@ func (p *Pool) writeText(b *strings.Builder) {
 }
 
 func (p *Pool) writeBackends(b *strings.Builder) {
-	if p.External != (External{}) {
+	if p.Name.Host != "" {
+		fmt.Fprintf(b, "  backend %s (proxy_pass)\n", p.External)
+	} else if p.External != (External{}) {
 		fmt.Fprintf(b, "  backend %s (ExternalName)\n", p.External)
 	}
 	for _, be := range p.Backends {

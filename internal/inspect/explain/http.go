@@ -56,6 +56,9 @@ func (t *trace) followRequest() {
 	if e.Rule != nil {
 		q.Route, service = e.Rule.String(), w.Snapshot.Service(e.Rule.Pool().Service)
 		q.Ingress, q.Service = e.Rule.Source.ObjectName, e.Rule.Pool().Service.String()
+		if e.Rule.Pool().Host != "" {
+			q.Service = ""
+		}
 		if t.rivals(e.Rule); w.Foreign && !t.controller(e.Rule) {
 			return
 		}
@@ -89,6 +92,9 @@ func (t *trace) followRequest() {
 		verdict = Delivered
 	} else if e.Pool != nil && e.Pool.Ready() {
 		verdict = Delivered
+		if run := e.Rule.Run; run != nil && run.Plain {
+			host = e.Rule.Policy.Host.String()
+		}
 		r.uncheckedf("whether %s answers, also with the header Host: %s", e.Pool.External, host)
 	}
 	r.end(verdict, "the Ingress proxy answers: %s", e.Outcome)

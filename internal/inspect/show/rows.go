@@ -219,7 +219,7 @@ func routes(p *route.Plan, only model.ServiceName) Routes {
 		out.ClassProblems = p.AllClassProblems()
 	}
 	for _, pool := range p.Pools() {
-		if !wanted(pool.Name) {
+		if !wanted(pool.Name) || pool.Name.Host != "" { // the route names a server that is no Service
 			continue
 		}
 		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), pool.Problem, []netip.AddrPort{}}

@@ -54,6 +54,7 @@ var responseFilters = [...]func(*exchange){
 	setClassHeaders, // class.go
 	setHeaders,      // header.go
 	keepSession,     // session.go
+	substituteBody,  // substitute.go
 	compressBody,    // compress.go
 	limitSpeed,      // speed.go
 }

@@ -38,7 +38,9 @@ func buildHeader(x *exchange) bool {
 	if out.Upgrade = in.Upgrade; tunnelsHTTP(in.Upgrade) {
 		out.Upgrade = ""
 	}
-	if x.class != nil {
+	if x.class != nil && x.rule.Run != nil && x.rule.Run.Plain {
+		x.dropForwarding()
+	} else if x.class != nil {
 		x.applyClass()
 	}
 	if x.gateway != nil {
