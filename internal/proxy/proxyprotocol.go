@@ -62,6 +62,7 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 		var from, to netip.AddrPort
 		if from, to, err = readProxyHeader(r); from.IsValid() && b.believed {
 			about.Peer, about.PeerPort, about.LocalPort = from.Addr().Unmap(), from.Port(), to.Port()
+			about.Balanced = true
 		}
 	}
 	buffered, _ := r.Peek(r.Buffered())

@@ -42,10 +42,8 @@ func TestTheProxyProtocol(t *testing.T) {
 				request{url: secure, http2: true}.balanced(balancer, client, "443").expecting(realIP, client),
 				get(app, claim).balanced(balancer, cdn, "80").expecting(realIP, cdn),
 				get(app).balanced(clientAddr, client, "80").expecting(realIP, clientAddr),
-				get(app).balanced(balancer, client, "443").expecting("web header X-Forwarded-Proto", "https").differing(
-					differences{"header Strict-Transport-Security": "minato also sends it if the balancer terminates TLS"}),
-				get(app).balanced(balancer, client, "8080").expecting("web header X-Forwarded-Port", "8080").differing(
-					differences{"web header X-Forwarded-Port": "minato takes only port 443 from the header"}),
+				get(app).balanced(balancer, client, "443").expecting("web header X-Forwarded-Proto", "https"),
+				get(app).balanced(balancer, client, "8080").expecting("web header X-Forwarded-Port", "8080"),
 				get(app).balanced(clientAddr, client, "443").expecting("web header X-Forwarded-Proto", "https").differing(
 					differences{"web header X-Forwarded-P*": untrusted, "web header X-*Scheme": untrusted}),
 				{url: app, from: balancer, proxyHeader: "PROXY TCP6 2001:db8::1 2001:db8::2 4711 80\r\n",

@@ -3,6 +3,7 @@ package filter
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"minato/internal/model"
@@ -16,6 +17,10 @@ import (
 func (x *exchange) enterClass(c *model.Controller) {
 	if x.class = c; c == nil || len(x.chain.TrustedProxies) > 0 {
 		return
+	}
+	if conn := x.in.Conn; c.Edge.ProxyProtocol && conn.Balanced {
+		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
+		x.port, x.secure = strconv.Itoa(int(conn.LocalPort)), conn.TLS
 	}
 	if c.Edge.RealIP {
 		x.believeAddresses(c.Edge.ForHeader, c.Edge.Trusted)

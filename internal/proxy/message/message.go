@@ -81,6 +81,7 @@ type Conn struct {
 	PeerText   string     // the same
 	PeerPort   uint16     // from which it has connected
 	LocalPort  uint16     // to which the peer has connected
+	Balanced   bool       // these are from a header of the PROXY protocol
 	TLS        bool
 	ServerName string   // that the client has asked for (SNI), in lower case
 	ClientCA   []byte   // the CA that has signed the client's certificate, as DER; nil unless that was verified
