@@ -103,3 +103,25 @@ func TestSubFilter(t *testing.T) {
 		"before compression": compressed,
 	})
 }
+
+func TestProxyPassKeepsBlockedClientsOut(t *testing.T) {
+	c := passing(`location /css { proxy_pass http://`+theme+`; }`, "",
+		passed("/css", "theme", "/css"), ask("/css", "403").sentFrom("192.0.2.1"))
+	c.keys = map[string]string{"block-cidrs": "192.0.2.0/24"}
+	c.nginx.http += "deny 192.0.2.0/24;"
+	compare(t, c)
+}
+
+func TestProxyPassWithinAPathAsksForAuthentication(t *testing.T) {
+	const refuses = `if ($http_x_bad) { return 403; }`
+	unknown := ask("/css", "401")
+	unknown.answers = answers{"auth": {status: 401}}
+	c := passing("", `location /css { proxy_set_header X-Own 1; proxy_pass http://`+theme+`; }`,
+		passed("/css", "theme", "/css"), ask("/css", "403", "X-Bad: 1"), unknown)
+	c.services, c.annotations["auth-snippet"] = append(c.services, "auth"), refuses
+	c.annotations["auth-url"] = "http://auth.default.svc/check"
+	c.nginx.location += "auth_request /check;"
+	c.nginx.server = `location = /check { internal; ` + refuses + ` proxy_pass http://auth; }`
+	c.differs = differences{"auth header *": "other cases compare the question"}
+	compare(t, c)
+}
