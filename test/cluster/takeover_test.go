@@ -87,6 +87,7 @@ func startEdge(t *testing.T, components string) *Cluster {
 	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:2], true, !strings.Contains(components, "proxy")
 	c := NewWith(t, layout, "nginx:1.12", "registry.k8s.io/nginx-slim:0.24")
 	c.pushAgent(t)
+	c.Kubectl(t, "label", "node", c.Control.Name, "node.kubernetes.io/exclude-from-external-load-balancers-")
 	c.Kubectl(t, "apply", "-f", "testdata/web.yaml", "-f", "../../deploy/crds.yaml")
 	c.Kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
 	c.Kubectl(t, "apply", "-f", c.edit(t, readFile(t, "testdata/pool.yaml"), "ADDRESS/32", "172.30.0.200/29"))
