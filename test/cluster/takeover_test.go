@@ -59,7 +59,8 @@ func TestTakeOver(t *testing.T) {
 			page{i.address + ":22", "http://" + host})
 	}
 	c.awaitPages(t, pages)
-	defer c.expectOnlyStatus(t, addresses)()
+	stopWatching := c.expectOnlyStatus(t, addresses)
+	defer stopWatching()
 
 	c.underLoad(t, "install", pages, []string{imitation}, func() { c.upgradeChart(t, values) })
 	c.underLoad(t, "switch", pages, []string{imitation, own}, func() { c.minato(t, "migrate", "cluster", "--switch=ingress") })
@@ -78,6 +79,15 @@ func TestTakeOver(t *testing.T) {
 		t.Errorf("the webhook of ingress-nginx does not count again: %v", err)
 	}
 	c.Kubectl(t, "delete", "--dry-run=server", "namespace", "ingress-nginx")
+
+	t.Log("without the switch, the imitation does remove the address when it ends")
+	stopWatching()
+	c.Kubectl(t, "scale", "--namespace=ingress-nginx", "deployment/ingress-nginx-controller", "--replicas=0")
+	c.Kubectl(t, "wait", "--namespace=ingress-nginx", "--for=delete", "--timeout=5m", "pods",
+		"--selector=app.kubernetes.io/instance=ingress-nginx")
+	if status := c.Kubectl(t, "get", "ingress", "nginx", "--output=jsonpath={.status}"); strings.Contains(status, "ip") {
+		t.Errorf("the Ingress still has the status %s", status)
+	}
 }
 
 // startEdge starts a cluster with testdata/web.yaml, load balancer addresses, and what the imitation needs. It has
