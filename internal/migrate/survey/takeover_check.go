@@ -255,6 +255,9 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 	case ofNodes && len(left) > 0:
 		c.add(Blocks, "nodes", "Service "+nameOf(s)+" has policy Local, so it would no longer answer at "+Some(left), advice)
 	case ofNodes:
+	case len(c.ownNodes) > 0 && c.balanced(c.oldNodes) && !c.balanced(c.ownNodes):
+		c.add(Blocks, "nodes", "Service "+nameOf(s)+" has policy Local, and the nodes of minato's pods have the label "+
+			corev1.LabelNodeExcludeBalancers, advice)
 	case shared:
 		c.add(Blocks, "shared-address", "Service "+nameOf(s)+" shares its address and has policy Local, so it would "+
 			"lose the address while the switch changes its selector", "give these Services policy Cluster for the switch")
@@ -262,6 +265,14 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 		c.add(Differs, "nodes", "Service "+nameOf(s)+" has policy Local, so its address may go to another node. "+
 			"MetalLB then breaks the connections that are open", "to avoid that, "+advice)
 	}
+}
+
+// balanced reports whether load balancers use one of these nodes.
+func (c takeOverChecker) balanced(nodes []string) bool {
+	return slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
+		_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
+		return !excluded && slices.Contains(nodes, n.Name)
+	})
 }
 
 // checkExposure finds the ways to minato's pods that admit more clients than any Service of ingress-nginx does.

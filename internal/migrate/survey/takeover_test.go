@@ -52,7 +52,9 @@ func TestWhatTheCheckSaysAboutATakeOver(t *testing.T) {
 		"Local on other nodes":            {more: apart, want: "differs nodes"},
 		"Cluster on other nodes":          {replace: []string{"Policy: Local", "Policy: Cluster"}, more: apart + sharing},
 		"a Local NodePort on other nodes": {replace: []string{"LoadBalancer\n", "NodePort\n"}, more: apart, want: "blocks nodes"},
-		"a shared address with Local":     {more: sharing, want: "blocks shared-address"},
+		"Local on a node that balancers leave out": {want: "blocks nodes", more: apart + object("v1", "Node", `""`, "a", "spec: {}") +
+			"---\n{apiVersion: v1, kind: Node, metadata: {name: b, labels: {node.kubernetes.io/exclude-from-external-load-balancers: ''}}}\n"},
+		"a shared address with Local": {more: sharing, want: "blocks shared-address"},
 
 		"an open Service of minato": {replace: []string{front, "spec: {type: LoadBalancer,"}, want: "blocks exposure"},
 		"with wider ranges": {want: "blocks exposure",
