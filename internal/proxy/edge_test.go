@@ -36,7 +36,7 @@ func besideNginx(t *testing.T, client time.Duration, newBackend func(*testing.T)
 }
 
 // connect opens a connection that ends with the test.
-func connect(t *testing.T, addr string) net.Conn {
+func connect(t testing.TB, addr string) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
