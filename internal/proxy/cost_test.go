@@ -11,7 +11,9 @@ import (
 // BenchmarkPlainRequest sends requests for an Ingress without annotations over one connection. The time includes the
 // client and the backend.
 func BenchmarkPlainRequest(b *testing.B) {
-	w, response := start(b, func(c *Config) { c.Engine = route.EngineMinato }), []byte(hello)
+	w := start(b, func(c *Config) { c.Engine = route.EngineMinato })
+	response := []byte("HTTP/1.1 200 OK\r\nServer: gunicorn\r\nDate: Sat, 26 Dec 2026 12:00:00 GMT\r\n" +
+		"Content-Type: text/html; charset=utf-8\r\nContent-Length: 5\r\n\r\nhello")
 	w.serve("x", streams(b, func(c net.Conn) {
 		for request := make([]byte, 4<<10); ; c.Write(response) {
 			if _, err := c.Read(request); err != nil {

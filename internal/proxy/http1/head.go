@@ -134,8 +134,12 @@ var tokenBytes = func() (is [256]bool) {
 }()
 
 func isToken(s string) bool {
-	for i := range len(s) {
-		if !tokenBytes[s[i]] {
+	rest := s
+	for len(rest) >= 4 && tokenBytes[rest[0]] && tokenBytes[rest[1]] && tokenBytes[rest[2]] && tokenBytes[rest[3]] {
+		rest = rest[4:] // four bytes at a time, because each name is checked when it is read and when it is written
+	}
+	for i := range len(rest) {
+		if !tokenBytes[rest[i]] {
 			return false
 		}
 	}
@@ -144,11 +148,17 @@ func isToken(s string) bool {
 
 // isText reports whether a value is free of control characters other than the tab.
 func isText(s string) bool {
-	const ones, highs = 0x0101010101010101, 0x8080808080808080
-	for ; len(s) >= 8; s = s[8:] { // eight bytes at a time, until one may be below a space, or DEL
-		word := binary.LittleEndian.Uint64([]byte(s[:8]))
-		if ((word-' '*ones)|((word^(0x7f*ones))-ones))&^word&highs != 0 {
-			break
+	plain := func(eight string) bool { // no byte is below a space, or DEL
+		const ones, highs = 0x0101010101010101, 0x8080808080808080
+		word := binary.LittleEndian.Uint64([]byte(eight))
+		return ((word-' '*ones)|((word^(0x7f*ones))-ones))&^word&highs == 0
+	}
+	if len(s) >= 8 && plain(s[len(s)-8:]) { // the last eight bytes may overlap the others
+		for len(s) > 8 && plain(s[:8]) {
+			s = s[8:]
+		}
+		if len(s) <= 8 {
+			return true
 		}
 	}
 	for i := range len(s) {
