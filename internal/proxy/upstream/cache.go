@@ -145,7 +145,7 @@ func validFor(h message.Header, usual time.Duration, now time.Time) time.Duratio
 		}
 	}
 	if text, has := h.Lookup("Expires"); has {
-		at, _ := http.ParseTime(text) // an invalid date is long ago
+		at, _ := time.Parse(http.TimeFormat, text) // any other date counts as long ago
 		return at.Sub(now)
 	}
 	return usual
