@@ -160,7 +160,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 	fl.Var(client.OneValue(&f.cfg.DefaultCertificate, "", model.ParseObjectName), "default-ssl-certificate",
 		"certificate for the hosts of Ingresses that have no other, as NAMESPACE/SECRET")
 	fl.Var(client.OneValue(&f.cfg.Ingress.AccessLog, "", route.ParseLogFormat), "access-log",
-		"write a line for each request of the HTTP proxy to standard output: json or combined (default: none)")
+		"write a line for each request of the HTTP proxy to standard output: json or combined (default: only classes "+
+			"that were taken over log, as ingress-nginx does)")
 	fl.Var(client.OneValue(&f.cfg.Ingress.Engine, "", route.ParseEngine), "http-engine",
 		"code that speaks HTTP/1.1 in the proxy: minato, or standard for Go's net/http (default: minato)")
 	fl.Var(client.ListValue(&f.cfg.Ingress.TrustedProxies, parsePrefix), "trusted-proxies",

@@ -115,7 +115,10 @@ func field(line string) (f message.Field, ok bool) {
 	if colon < 0 {
 		return f, false
 	}
-	f = message.Field{Name: line[:colon], Value: strings.Trim(line[colon+1:], " ")}
+	f = message.Field{Name: line[:colon], Value: strings.TrimPrefix(line[colon+1:], " ")}
+	if n := len(f.Value); n > 0 && (f.Value[0] == ' ' || f.Value[n-1] == ' ') { // rare, and Trim takes long
+		f.Value = strings.Trim(f.Value, " ")
+	}
 	return f, isToken(f.Name) && isText(f.Value)
 }
 
