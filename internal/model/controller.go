@@ -1,6 +1,9 @@
 package model
 
-import "regexp"
+import (
+	"net/netip"
+	"regexp"
+)
 
 // Controller has the settings of the ingress-nginx whose class was taken over, as far as they are not part of an
 // Ingress's Policy. All Ingresses of the class share it. It is immutable.
@@ -28,7 +31,10 @@ type Controller struct {
 
 	Snippets ControllerSnippets
 
+	Block  []netip.Prefix // these clients get error 403
 	Blocks []HeaderBlock
+	// Unprotected has the settings for whose protection all requests get error 503.
+	Unprotected []string
 	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
 	NoAuth, NoRedirect []string
 	RedirectStatus     int          // see RedirectCode

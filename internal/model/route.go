@@ -38,6 +38,7 @@ type RoutePolicy struct {
 	// DefaultBackend answers errors with one of the statuses in Errors, and all requests while no backend is ready.
 	DefaultBackend IngressBackend
 	Errors         []int
+	OwnErrorsOnly  bool // errors of backends reach the client as they are
 
 	Affinity *Affinity
 	HashBy   Text   // requests with the same text go to the same backend

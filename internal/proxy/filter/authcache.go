@@ -34,7 +34,7 @@ func writtenValue(x *exchange, variable string) string {
 	h := x.in.Header
 	switch kind, name, _ := strings.Cut(variable, "_"); {
 	case kind == "http":
-		return h.JoinBy(strings.ReplaceAll(name, "_", "-"), "\n")
+		return x.fields(name, "\n")
 	case kind == "cookie":
 		var all []string
 		for cookie := range strings.SplitSeq(h.JoinBy("Cookie", ";"), ";") {

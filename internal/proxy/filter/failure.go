@@ -37,7 +37,8 @@ func (x *exchange) fail(err error) bool {
 // replaceError lets the default backend of a rule answer errors. As in ingress-nginx, it gets the path "/" and no body.
 // It is asked only once.
 func replaceError(x *exchange) {
-	if x.source == fromPolicy || x.failure != 0 || !slices.Contains(x.policy.Errors, x.response.Status) {
+	if x.source == fromPolicy || x.failure != 0 || !slices.Contains(x.policy.Errors, x.response.Status) ||
+		x.source == fromBackend && x.policy.OwnErrorsOnly {
 		return
 	}
 	pool := x.routes.Pools.Get(x.rule.ErrorPool)

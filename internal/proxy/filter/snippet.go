@@ -15,13 +15,14 @@ import (
 )
 
 // runSnippetsAgain repeats a look-up in which snippets did not know the client yet: the class of the host says who it
-// is, and the host checks its certificate. As in ingress-nginx, they never see a forwarded scheme or host.
+// is and which of its headers count, and the host checks its certificate. As in ingress-nginx, they never see a
+// forwarded scheme or host.
 func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.Result {
 	before := x.origin
 	x.enterClass(found.Snippets.Controller)
 	addr, client := x.addr, x.client
 	x.origin = before
-	if addr != before.addr || x.verdict != nil {
+	if addr != before.addr || x.verdict != nil || x.class != nil && x.class.Edge.Underscores {
 		x.addr, x.client = addr, client
 		found = x.routes.Plan.Lookup(q, x.variable)
 		x.origin = before

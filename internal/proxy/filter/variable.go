@@ -1,7 +1,6 @@
 package filter
 
 import (
-	"cmp"
 	"fmt"
 	"net/url"
 	"slices"
@@ -65,6 +64,9 @@ func (x *exchange) value(name string) string {
 		if x.gateway != nil {
 			return x.field(rest)
 		}
+		if x.class != nil {
+			return x.rareValue(table.AllFields + name)
+		}
 		return r.Header.Get(strings.ReplaceAll(rest, "_", "-"))
 	case "arg":
 		return argument(strings.TrimPrefix(r.Query, "?"), rest)
@@ -92,9 +94,6 @@ func (x *exchange) rareValue(name string) string {
 			return "on"
 		}
 	case "server_name":
-		if x.rule != nil {
-			return cmp.Or(x.rule.Host, "_")
-		}
 		return table.Hostname(r.Host)
 	case "server_protocol":
 		return r.Protocol
@@ -126,7 +125,7 @@ func (x *exchange) rareValue(name string) string {
 	case name == table.AllFields+"http_cookie":
 		return r.Header.JoinBy("Cookie", "; ")
 	case begins(table.AllFields + "http_"):
-		return r.Header.Join(dashes.Replace(rest))
+		return x.fields(rest, ", ")
 	case begins("sent_http_"):
 		return x.response.Header.Join(dashes.Replace(rest))
 	case begins("upstream_http_"): // of the server of auth-url
@@ -175,6 +174,21 @@ func (x *exchange) address(t model.Text) string {
 // them, but a server for authentication that is asked for "/public/../admin" must not answer for another path than
 // "/admin".
 func (x *exchange) uri() string { return x.path.Escaped + x.in.Query }
+
+// fields joins the values of the header that a variable names. If names may have "_", it stands for "-" too.
+func (x *exchange) fields(name, separator string) string {
+	name = dashes.Replace(name)
+	if x.class == nil || !x.class.Edge.Underscores {
+		return x.in.Header.JoinBy(name, separator)
+	}
+	var all []string
+	for _, f := range x.in.Header {
+		if len(f.Name) == len(name) && strings.EqualFold(strings.ReplaceAll(f.Name, "_", "-"), name) {
+			all = append(all, f.Value)
+		}
+	}
+	return strings.Join(all, separator)
+}
 
 // field returns a header of the request as routes match it.
 func (x *exchange) field(name string) string {

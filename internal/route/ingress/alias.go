@@ -50,6 +50,9 @@ func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(s
 	}
 	main := compileHost(mainKey, all, named) // it has rules of its own, so it is no alias
 	h.ruled, h.ruleSet = true, main.ruleSet
+	for _, r := range h.all() {
+		r.MainHost = main.name
+	}
 	for _, i := range claims {
 		h.addTLS(i)
 		if hasRules(i, h.key) && i.AliasedHost() != by.AliasedHost() {

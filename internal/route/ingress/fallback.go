@@ -1,6 +1,8 @@
 package ingress
 
 import (
+	"strings"
+
 	"minato/internal/model"
 	"minato/internal/route/table"
 )
@@ -25,7 +27,11 @@ func classFallback(c *model.Controller) *table.Rule {
 	if c == nil || c.Flags.DefaultBackend.Name == "" {
 		return nil
 	}
+	policy := &model.RoutePolicy{HTTPS: model.RedirectNever}
+	if len(c.Block) > 0 {
+		policy.Access = &model.Access{Deny: c.Block}
+	}
 	return withClassSnippets(table.Rule{Default: true, Controller: c, Blocks: c.Blocks, HSTS: c.Headers.HSTS,
-		Policy:   &model.RoutePolicy{HTTPS: model.RedirectNever},
+		Policy: policy, ClosedBecause: strings.Join(c.Unprotected, ", "),
 		Backends: []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}}})
 }

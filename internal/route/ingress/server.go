@@ -23,6 +23,9 @@ func (h *host) closeHost(i *model.Ingress) {
 	if !whole && !i.Server.VerifiesBackends {
 		return
 	}
+	if whole {
+		h.server = nil // its locations could reach a server
+	}
 	for _, r := range h.all() {
 		secure := r.Pool().Upstream.Protocol.TLS() && !r.Passthrough
 		if !r.Closed() && h.reaches(i, r) && (whole || secure) {

@@ -70,7 +70,10 @@ func (h *host) addSnippets(rules []claimedRule) {
 		}
 		r.Scope = h.scope(r.of)
 	}
-	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r claimedRule) bool { return r.ingress.Protection.Hosts }) {
+	closed := func(r claimedRule) bool {
+		return r.ingress.Protection.Hosts || len(r.ingress.Protection.Controller) > 0
+	}
+	if len(rules) > 0 && !slices.ContainsFunc(rules, closed) {
 		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))
 	}
 	h.closePassthrough()

@@ -3,7 +3,6 @@ package table
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"reflect"
 	"strconv"
 	"strings"
@@ -135,7 +134,10 @@ func (n PoolName) IsZero() bool { return n == PoolName{} }
 func (n PoolName) String() string {
 	switch {
 	case n.Host != "":
-		return net.JoinHostPort(n.Host, n.ServicePort())
+		if strings.Contains(n.Host, ":") {
+			return "[" + n.Host + "]:" + n.ServicePort()
+		}
+		return n.Host + ":" + n.ServicePort()
 	case n.Service.Name == "":
 		return "nothing"
 	case n.PortName != "":

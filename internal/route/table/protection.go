@@ -51,7 +51,7 @@ func stricterOf(first, other Result) (stricter Result, ok bool) {
 
 func (r *Rule) blocks(value Variables) bool {
 	for _, b := range r.Blocks {
-		if b.Pattern.MatchString(value(b.Variable)) {
+		if b.Pattern.MatchString(value(b.Variable)) || b.Pattern.MatchString(value(AllFields+b.Variable)) {
 			return true
 		}
 	}

@@ -11,12 +11,13 @@ import (
 // Rule matches requests of a host, and says what happens to them.
 type Rule struct {
 	Match
-	Source  ObjectRef
-	Index   int    // in spec.rules of a route
-	Host    string // the Name of its host
-	Rank    Rank   // only for the compiler of routes
-	Written string // the path as Source has it
-	Default bool   // it is for the requests that match no other rule of its host, and is shown so
+	Source   ObjectRef
+	Index    int    // in spec.rules of a route
+	Host     string // the Name of its host
+	MainHost string // the host of which Host is an alias; empty if it is none
+	Rank     Rank   // only for the compiler of routes
+	Written  string // the path as Source has it
+	Default  bool   // it is for the requests that match no other rule of its host, and is shown so
 	// Passthrough says that the rule is for whole TLS connections, and not for requests.
 	Passthrough bool
 
@@ -87,6 +88,8 @@ func (r *Rule) Value(name string) (value string, ok bool) {
 		return r.Source.Namespace, true
 	case "ingress_name":
 		return r.Source.Name, true
+	case "server_name":
+		return r.serverName(), r != &noRule
 	case "location_path":
 		return r.Written, true
 	case "service_name":
@@ -105,6 +108,8 @@ func (r *Rule) Value(name string) (value string, ok bool) {
 }
 
 var noRule Rule
+
+func (r *Rule) serverName() string { return cmp.Or(r.MainHost, r.Host, "_") }
 
 // Groups returns what the groups of a regular expression match in a path, the whole match first. It returns nil for
 // rules of other types.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 )
@@ -171,7 +172,8 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 		return nil
 	}
 	groups, ofPath := r.groups, r.groupsOfPath
-	_, err := r.steps(value, steps)
+	input := out.Policy.Snippet.Input
+	_, err := r.steps(func(name string) string { return afterInput(input, value, name) }, steps)
 	r.groups, r.groupsOfPath = groups, ofPath
 	if err != nil || r.answer == nil {
 		return err
@@ -190,6 +192,21 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 		out.Policy.Access = &access
 	}
 	return nil
+}
+
+// afterInput returns the value that a variable has after more_set_input_headers and more_clear_input_headers.
+func afterInput(changes []model.Header, value Variables, name string) string {
+	kind, header, _ := strings.Cut(strings.ReplaceAll(name, "_", "-"), "-")
+	for _, change := range slices.Backward(changes) {
+		start, wildcard := strings.CutSuffix(strings.ReplaceAll(strings.ToLower(change.Name), "_", "-"), "*")
+		switch names := func(h string) bool { return h == start || wildcard && strings.HasPrefix(h, start) }; {
+		case kind == "http" && names(header):
+			return change.Value.Expand(value)
+		case kind == "cookie" && names(kind):
+			return ""
+		}
+	}
+	return value(name)
 }
 
 // enterLocation runs a location of a snippet. It returns nil if the request goes elsewhere.

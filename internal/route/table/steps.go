@@ -70,7 +70,7 @@ func QueryValue(query, name string) (value string, ok bool) {
 	wanted, ok := strings.CutPrefix(name, "arg_")
 	if ok {
 		for part := range strings.SplitSeq(args, "&") {
-			if key, value, _ := strings.Cut(part, "="); strings.EqualFold(key, wanted) {
+			if key, value, has := strings.Cut(part, "="); has && strings.EqualFold(key, wanted) {
 				return value, true
 			}
 		}
@@ -97,8 +97,14 @@ func (r *runner) value(request Variables, name string) string {
 	if value, ok := r.Value(name); ok {
 		return value
 	}
+	if name == "server_name" {
+		return cmp.Or(r.rule, r.server, &noRule).serverName()
+	}
 	if value, ok := r.rule.Value(name); ok {
 		return value
+	}
+	if strings.HasPrefix(name, "http_") && name != "http_host" {
+		return request(AllFields + name)
 	}
 	if strings.HasPrefix(name, model.MapVariable) {
 		for _, rule := range [...]*Rule{r.rule, r.server} {
@@ -171,11 +177,7 @@ func (r *runner) setQuery(query string) {
 }
 
 func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err error) {
-	name := c.Variable
-	if strings.HasPrefix(name, "http_") && name != "http_host" {
-		name = AllFields + name
-	}
-	subject := value(name)
+	subject := value(c.Variable)
 	holds := subject != "" && subject != "0"
 	if c.Pattern != nil {
 		holds, err = r.match(c.Pattern, subject, c.Variable == "uri" || c.Variable == "document_uri")

@@ -17,7 +17,6 @@ import (
 type Global struct {
 	model.Controller
 	Allow, Deny []netip.Prefix // for Ingresses without a list of their own
-	Block       []netip.Prefix
 	External    *model.ExternalAuth
 	// Closed has protection that cannot be given. Each entry is a key with the reason.
 	Closed struct {
@@ -34,6 +33,7 @@ type Global struct {
 	named     NamedMaps         // only while it is read
 	inherited map[string]string // values for the annotations that an Ingress lacks
 
+	restrictions
 	retryAnyMethod bool // requests such as POST are sent to a second backend too
 }
 
@@ -63,6 +63,7 @@ func (g *Global) For(class string, flags []string, defaults map[string]string, n
 	if g.data == nil { // a stand-in is closed without a key
 		out.Closed.All = append(out.Closed.All, g.Closed.All...)
 	}
+	out.Unprotected = out.Closed.All
 	return out
 }
 
@@ -129,6 +130,7 @@ func (g *Global) readKeys(keys *reader) {
 	g.readAccessLog(keys)
 	g.readTLS(keys)
 	g.readEdge(keys)
+	g.readRestrictions(keys)
 	g.readSnippets(keys)
 	g.readHeaders(keys)
 	g.RateStatus, g.ConnectionsStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")

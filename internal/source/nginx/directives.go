@@ -134,6 +134,9 @@ func (c *compiler) pathSetting(name, value string) (err error) {
 		if c.satisfy = value; value != "any" && value != "all" || c.r.configMap != "" {
 			return errUnknown
 		}
+		if value == "any" {
+			return c.r.mayOpen()
+		}
 	default:
 		return errUnknown
 	}

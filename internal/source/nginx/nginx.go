@@ -13,6 +13,7 @@
 //	users.go      files of passwords (descrypt.go)
 //	snippet.go    snippets: their blocks (compile.go), steps (steps.go) and settings (directives.go)
 //	configmap.go  the keys of its ConfigMap that protect all Ingresses
+//	restrict.go   the keys that limit annotations
 //	text.go       text with variables
 package nginx
 
@@ -73,6 +74,7 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 	r.access()
 	r.Policy.Unlogged = !r.flagOr("enable-access-log", true)
 	r.snippets()
+	r.restricted()
 	return r.Settings
 }
 

@@ -33,7 +33,7 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 	}
 	p, err := parsePass(all[n].Args)
 	if err == nil {
-		err = c.allowPass(p, at)
+		err = cmp.Or(c.r.mayOpen(), c.allowPass(p, at))
 	}
 	if err != nil {
 		return nil, err

@@ -244,8 +244,12 @@ func (r *reader) errors() {
 		}
 		statuses = append(statuses, status)
 	}
-	if r.flag("disable-proxy-intercept-errors") {
+	const disable = "disable-proxy-intercept-errors"
+	if off := r.flag(disable); off && r.class == nil {
 		statuses = nil
+	} else if off { // an Ingress cannot undo what the ConfigMap has turned on
+		offForAll, _ := strconv.ParseBool(r.inherited(disable))
+		r.Policy.OwnErrorsOnly = offForAll || r.inherited("custom-http-errors") == ""
 	}
 	service := r.text("default-backend")
 	switch {

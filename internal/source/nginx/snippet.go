@@ -168,6 +168,8 @@ func (r *reader) authSnippet() []model.Header {
 		r.close("auth-snippet", "%s", c.Closed)
 	case r.namespace == "" && c.Runs(): // that of the ConfigMap
 		r.close("auth-snippet", "minato supports only proxy_set_header here")
+	case c.Runs() && r.mayOpen() != nil:
+		r.close("auth-snippet", "%v", r.mayOpen())
 	default:
 		r.authSteps = c.Steps
 	}
