@@ -38,6 +38,8 @@ type RoutePolicy struct {
 	// DefaultBackend answers errors with one of the statuses in Errors, and all requests while no backend is ready.
 	DefaultBackend IngressBackend
 	Errors         []int
+	// ErrorRedirects take the place of the proxy's own errors, by their statuses.
+	ErrorRedirects map[int]*Answer
 	OwnErrorsOnly  bool // errors of backends reach the client as they are
 
 	Affinity *Affinity

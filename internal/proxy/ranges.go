@@ -18,8 +18,8 @@ var (
 	errPastService   = errors.New("the client has not come through the Service of the Gateway or the class")
 )
 
-// admit says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its Service
-// has the ranges. So clients from outside must not get past that Service by the address of a node.
+// admit says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its
+// Service has the ranges. So clients from outside must not get past that Service by the address of a node.
 func (a *acceptor) admit(socket net.Conn, peer netip.Addr) error {
 	s, ownAddress := a.server, a.gateway != nil || a.front.class != ""
 	switch {

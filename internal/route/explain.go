@@ -68,6 +68,9 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	if e.Rule == nil {
 		e.Outcome = fmt.Sprintf("error 404: host %s has no rule for path %s, and no default backend",
 			cmp.Or(h.Name, "(any)"), parsed.Match)
+		if !https && found.RedirectsToHTTPS() {
+			e.Outcome += "; the client is first redirected to HTTPS"
+		}
 		return e
 	}
 	policy := e.Rule.Policy

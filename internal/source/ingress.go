@@ -129,9 +129,9 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 	all := withUsualPrefix(out.Written.Annotations, class)
 	n := nginx.ReadFor(class, out.Name.Namespace, all)
 	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
-	out.Policy, out.Regex, out.Canary, out.Protection = n.Policy, n.Regex, n.Canary, model.Protection{Annotations: n.Closed}
+	out.Policy, out.Regex, out.Canary = n.Policy, n.Regex, n.Canary
+	out.Protection = model.Protection{Annotations: n.Closed, Hosts: n.ClosesHosts}
 	out.HeaderMap, out.Passthrough = n.HeaderMap, n.Passthrough
-	out.Protection.Hosts = n.ClosesHosts
 	addAliases(out, n.Aliases, n.WWW)
 	for _, p := range n.Problems {
 		w.addf("%s", p)

@@ -57,8 +57,7 @@ func TestAccessAndCORS(t *testing.T) {
 				{url: app, from: "192.0.2.9"}, {url: app, from: "192.0.2.9", header: []string{ada}}}},
 		"CORS": {annotations: map[string]string{"enable-cors": "true", "cors-allow-origin": "https://a.test",
 			"cors-allow-methods": "GET, PUT", "cors-allow-headers": "X-Own"},
-			differs: differences{"header Vary": "caches must keep the origins apart",
-				"header Content-Length": "status 204 must not have it (RFC 9110)"},
+			differs: differences{"header Content-Length": "status 204 must not have it (RFC 9110)"},
 			nginx: directives{location: `if ($http_origin = https://a.test) { set $cors true; }
 				if ($request_method = OPTIONS) { set $cors "${cors}options"; }
 				if ($cors = true) { ` + cors + ` }

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -133,7 +134,9 @@ func decodeAll[T any](t *testing.T, manifests, kind string) (all []*T) {
 // cluster completes the manifests: with the Services that are missing, and with one pod for each Service.
 func (c installation) cluster(t *testing.T) cluster {
 	t.Helper()
-	text := c.manifests + secret("tls", serverKeys().data()) + configMap("ingress-nginx/ingress-nginx-controller", c.keys)
+	keys := map[string]string{"allow-snippet-annotations": "true"}
+	maps.Copy(keys, c.keys)
+	text := c.manifests + secret("tls", serverKeys().data()) + configMap("ingress-nginx/ingress-nginx-controller", keys)
 	if c.annotations != nil || len(decodeAll[networkingv1.Ingress](t, text, "Ingress")) == 0 {
 		text += ingress("app", c.annotations, "app.test Prefix / web"+map[bool]string{true: " tls"}[c.tls])
 	}

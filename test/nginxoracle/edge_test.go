@@ -163,10 +163,15 @@ func TestErrorPages(t *testing.T) {
 			nginx: directives{server: pages, location: intercept + "deny 192.0.2.0/24;"},
 			requests: []request{failing(get(app), 404).expecting("body", "page"),
 				failing(request{url: app, from: "192.0.2.1"}, 403).expecting("body", "page"),
-				failing(request{url: app, method: "POST", body: "text"}, 404).expecting("body", "page").differing(
-					differences{"pages body": "minato asks for the page with GET", "pages header Content-Length": "the same"}),
+				failing(request{url: app, method: "POST", body: "text"}, 404).expecting("pages body", "text"),
 				failing(get("https://app.test/"), 404).differing(differences{
 					"header Strict-Transport-Security": "ingress-nginx leaves it out on error pages"})}},
+		"only for errors of the proxy": {services: []string{"pages"}, differs: usual, annotations: map[string]string{
+			"custom-http-errors": "404,403", "default-backend": "pages", "denylist-source-range": "192.0.2.0/24",
+			"disable-proxy-intercept-errors": "true"},
+			nginx: directives{server: pages, location: "deny 192.0.2.0/24;"},
+			requests: []request{failing(get(app), 404).expecting("body", "failed"),
+				failing(request{url: app, from: "192.0.2.1"}, 403).expecting("body", "page")}},
 		"unknown hosts": {flags: []string{"--default-backend-service=default/pages"}, services: []string{"pages"},
 			nginx:    directives{servers: []server{{name: "_", locations: []location{{"/", "pages", ""}}}}},
 			requests: []request{get("http://unknown.test/a?b").expecting("body", "pages"), get("https://unknown.test/")}},

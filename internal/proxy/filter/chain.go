@@ -48,6 +48,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 
 // responseFilters change every response, whoever has given it.
 var responseFilters = [...]func(*exchange){
+	redirectError,   // failure.go
 	replaceError,    // failure.go
 	speakGRPC,       // grpc.go
 	adaptResponse,   // replace.go

@@ -86,8 +86,17 @@ func (x *exchange) applyClass() {
 		if value := header.Value.Expand(x.variable); header.Name == "Host" {
 			x.out.Host = cmp.Or(value, x.out.Host)
 		} else {
-			replace(h, header.Name, value)
+			x.setForBackend(header.Name, value)
 		}
+	}
+}
+
+// setForBackend sets a header in place of the client's. ingress-nginx sends it beside one that it has set itself.
+func (x *exchange) setForBackend(name, value string) {
+	if x.class != nil && value != "" && replaced.Has(name) {
+		x.out.Header.Add(name, value)
+	} else {
+		replace(&x.out.Header, name, value)
 	}
 }
 

@@ -45,14 +45,14 @@ func addCORS(x *exchange, c *model.CORS) {
 		return
 	}
 	h, allowed := &x.response.Header, allowedOrigin(x, c)
-	if allowed != "*" {
+	if allowed != "*" && x.class == nil { // ingress-nginx leaves it to the backend
 		h.Add("Vary", "Origin")
 	}
 	if allowed == "" {
 		return
 	}
 	h.Set("Access-Control-Allow-Origin", allowed)
-	if c.Credentials && allowed != "*" { // browsers refuse both together
+	if c.Credentials && (allowed != "*" || x.class != nil) { // browsers refuse both together; ingress-nginx sends both
 		h.Set("Access-Control-Allow-Credentials", "true")
 	}
 	h.Set("Access-Control-Allow-Methods", c.Methods)

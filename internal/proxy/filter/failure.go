@@ -34,8 +34,8 @@ func (x *exchange) fail(err error) bool {
 	return x.refuse(http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")
 }
 
-// replaceError lets the default backend of a rule answer errors. As in ingress-nginx, it gets the path "/" and no body.
-// It is asked only once.
+// replaceError lets the default backend of a rule answer errors. As in ingress-nginx, it gets the path "/". Only in a
+// class that was taken over does it get the method and a buffered body too. It is asked only once.
 func replaceError(x *exchange) {
 	if x.source == fromPolicy || x.failure != 0 || !slices.Contains(x.policy.Errors, x.response.Status) ||
 		x.source == fromBackend && x.policy.OwnErrorsOnly {
@@ -51,14 +51,33 @@ func replaceError(x *exchange) {
 	before, last := x.response.Header.Clone(), x.response.Last
 	x.pool, x.failure = pool, x.response.Status
 	// An upload goes on until the exchange ends: net/http would take a read that is cut short for the end of the client.
-	x.out = message.Request{Method: http.MethodGet, Path: "/", Header: x.out.Header}
+	method, body := http.MethodGet, message.Body{}
+	repeats := x.class != nil && (x.in.Body.Stream == nil || x.out.Body.Length > 0 && x.out.Body.Whole())
+	if repeats {
+		method, body = x.in.Method, x.out.Body
+	}
+	x.out = message.Request{Method: method, Path: "/", Header: x.out.Header, Body: body}
 	buildHeader(x)
-	x.out.Upgrade = ""
-	x.out.Header.Del("Content-Type")
+	if x.out.Upgrade = ""; !repeats {
+		x.out.Header.Del("Content-Type")
+	}
 	forward(x)
 	x.response.Last = last
 	for challenge := range before.Values("WWW-Authenticate") { // without it, a browser asks for no password
 		x.response.Header.Add("WWW-Authenticate", challenge)
+	}
+}
+
+// redirectError sends the client elsewhere in place of an error of the proxy itself, as error_page does.
+func redirectError(x *exchange) {
+	if len(x.policy.ErrorRedirects) == 0 {
+		return
+	}
+	a := x.policy.Answer
+	bare := x.source == fromPolicy && a != nil && a.Body.String() == ""
+	to := x.policy.ErrorRedirects[x.response.Status]
+	if to != nil && (x.source == fromRefusal || bare) && !x.silent && !slices.Contains(x.policy.Errors, x.response.Status) {
+		x.redirect(to.Status, x.address(to.Location))
 	}
 }
 

@@ -91,7 +91,7 @@ func (x *exchange) applyPolicy() {
 		h.Del("Authorization") // the password is not for the backend, unless the rule sets this header
 	}
 	for _, header := range policy.RequestHeaders {
-		replace(h, header.Name, header.Value.Expand(x.variable))
+		x.setForBackend(header.Name, header.Value.Expand(x.variable))
 	}
 	if policy.Access == nil || policy.Access.External == nil {
 		return

@@ -30,6 +30,11 @@ func findRule(x *exchange) bool {
 	if found.Snippets != nil {
 		found = x.runSnippetsAgain(q, found)
 	}
+	if u := found.Unmatched; found.Rule == nil && u != nil {
+		x.policy, x.onlyHTTPS = u.Policy, found.RedirectsToHTTPS()
+		x.enterClass(u.Controller)
+		return redirectToHTTPS(x) || x.refuse(http.StatusNotFound, noRule)
+	}
 	if x.rule = found.Rule; x.rule == nil {
 		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
 		return x.refuse(http.StatusNotFound, noRule)

@@ -8,13 +8,20 @@ import (
 )
 
 // addClassDefault gives the paths without a rule to the default backend of the class. As in ingress-nginx, they have
-// the annotations of the host's oldest Ingress.
+// the annotations of the host's oldest Ingress. Without a default backend, they only get its redirect to HTTPS.
 func (h *host) addClassDefault(rules []claimedRule) {
 	if len(rules) == 0 || h.byDefault != nil || rules[0].To != "" {
 		return
 	}
 	i := rules[0].ingress
-	if i.Controller == nil || i.Controller.Flags.DefaultBackend.Name == "" || i.Policy.Answer != nil {
+	if i.Controller == nil || i.Policy.Answer != nil {
+		return
+	}
+	if i.Controller.Flags.DefaultBackend.Name == "" {
+		if h.name != "" { // rules without a host may be those of any class
+			h.unmatched = &table.Rule{Controller: i.Controller,
+				Policy: &model.RoutePolicy{HTTPS: i.Policy.HTTPS, Proxying: i.Policy.Proxying}}
+		}
 		return
 	}
 	h.byDefault = newRule(i, model.IngressBackend{}, h.name)

@@ -53,6 +53,7 @@ func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
 	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
 		Server: h.server}
+	out.Unmatched = h.unmatched
 	var ordered []*table.Rule
 	for _, r := range h.all() {
 		compiled := r.finish(h.name)

@@ -15,6 +15,7 @@ type ruleSet struct {
 	paths       []*rule
 	byDefault   *rule       // for the requests that match none of paths
 	server      *table.Rule // see table.Host.Server
+	unmatched   *table.Rule
 	security    *model.HostTLS
 
 	byMatch map[matchKey]*rule // paths

@@ -33,18 +33,20 @@ type Result struct {
 	Misdirected bool
 	// Snippets is the rule at which snippets have begun to run; nil if none have. They may have read variables that are
 	// only known with its Controller, or with the client's certificate.
-	Snippets *Rule
-	Security *model.HostTLS // of the host, also without a Rule; may be nil
+	Snippets  *Rule
+	Unmatched *Rule          // of the host; counts only without a Rule
+	Security  *model.HostTLS // of the host, also without a Rule; may be nil
 
 	hasTLS bool // the host of Rule has TLS, or a more specific one for the same name does
 }
 
 // RedirectsToHTTPS reports whether the request is redirected if the client has used plain HTTP.
 func (r Result) RedirectsToHTTPS() bool {
-	if r.Rule == nil {
+	rule := cmp.Or(r.Rule, r.Unmatched)
+	if rule == nil {
 		return false
 	}
-	when := r.Rule.Policy.HTTPS
+	when := rule.Policy.HTTPS
 	return when == model.RedirectAlways || when == model.RedirectTLSHosts && r.hasTLS
 }
 
@@ -104,7 +106,7 @@ func (l *Listener) TakesStreams() bool { return l.Of != nil && l.Of.Protocol == 
 func (l *Listener) match(name, path string, sent Path, value Variables) (found Result) {
 	l.Hosts.find(name, func(h *Host) bool {
 		found.Rule, found.hasTLS = h.Rules.first(path, value), found.hasTLS || h.TLS != nil
-		found.Security = h.Security
+		found.Security, found.Unmatched = h.Security, h.Unmatched
 		if found.Rule.runs() || found.Rule == nil && h.Server != nil {
 			found.Snippets = cmp.Or(found.Rule, h.Server)
 			found.Rule = h.runSnippets(found.Rule, path, sent, value)

@@ -98,6 +98,8 @@ type Host struct {
 	FallThrough bool
 	TLS         *TLS           // nil: nobody has configured TLS for the host
 	Security    *model.HostTLS // nil: it asks nothing of connections
+	// Unmatched has the class and the redirect to HTTPS for requests without a rule; nil: they just get error 404.
+	Unmatched *Rule
 	// DefaultCertificate is that of its class, and comes before that of the listener; usually nil.
 	DefaultCertificate *model.Certificate
 	// Passthrough is the rule for TLS connections that go to a backend as they are; nil: the proxy terminates TLS.

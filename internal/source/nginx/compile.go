@@ -37,6 +37,7 @@ type compiled struct {
 	maxBody                   *int64
 	listsAddresses            bool
 	buffering                 string
+	errorRedirects            map[int]*model.Answer
 	satisfy                   string
 	maps                      map[string]*model.VariableMap
 	upstreams                 []string

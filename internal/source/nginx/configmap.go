@@ -146,7 +146,7 @@ func (r *reader) status(name string) int {
 	return status
 }
 
-// namedMap returns the data of a ConfigMap that a key or a flag names. If there is none, that is a problem of the class.
+// namedMap returns the data of a ConfigMap that a key or a flag names. If there is none, the class has a problem.
 func (g *Global) namedMap(by string, name model.ObjectName) (data map[string]string, refused bool) {
 	if name == (model.ObjectName{}) {
 		return nil, false

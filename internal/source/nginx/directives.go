@@ -1,6 +1,7 @@
 package nginx
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"regexp"
@@ -104,12 +105,43 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 			rule.Range, c.listsAddresses = ranges[0], true
 		}
 		s.Addresses = append(s.Addresses, rule)
+	case at == inRule && name == "error_page":
+		return c.errorRedirect(d.Args)
 	case at == inRule:
 		return c.pathSetting(name, one)
 	default:
 		return errUnknown
 	}
 	return err
+}
+
+// errorRedirect compiles "error_page STATUS... [=[STATUS]] ADDRESS", if the address is that of a redirect.
+func (c *compiler) errorRedirect(words []string) error {
+	last := len(words) - 1
+	if last < 1 || !webAddress.MatchString(words[last]) {
+		return errUnknown
+	}
+	location, err := c.r.parse(words[last])
+	if err != nil {
+		return err
+	}
+	to, statuses := &model.Answer{Status: http.StatusFound, Location: location}, words[:last]
+	if code, has := strings.CutPrefix(words[last-1], "="); has {
+		if statuses = words[:last-1]; listed("301 303 307 308", code) {
+			to.Status, _ = strconv.Atoi(code)
+		}
+	}
+	if c.errorRedirects == nil {
+		c.errorRedirects = map[int]*model.Answer{}
+	}
+	for _, text := range statuses {
+		status, err := strconv.Atoi(text)
+		if err != nil || status < http.StatusMultipleChoices || status > 599 {
+			return errArguments
+		}
+		c.errorRedirects[status] = cmp.Or(c.errorRedirects[status], to)
+	}
+	return nil
 }
 
 // pathSetting compiles a directive that has an annotation too.

@@ -118,6 +118,11 @@ func (r *reader) applyToPaths(c compiled) {
 	}
 	p.Upstream.Connect, p.Upstream.Read = cmp.Or(c.connect, p.Upstream.Connect), cmp.Or(c.read, p.Upstream.Read)
 	p.Upstream.Send, p.Unlogged = cmp.Or(c.send, p.Upstream.Send), p.Unlogged || c.Snippet != nil && c.Unlogged
+	if len(c.errorRedirects) > 0 {
+		all := maps.Clone(c.errorRedirects)
+		maps.Copy(all, p.ErrorRedirects) // the first one counts
+		p.ErrorRedirects = all
+	}
 	if c.buffering != "" {
 		p.Proxying.Buffer = c.buffering == "on"
 	}

@@ -11,8 +11,13 @@ import (
 // maxDepth is the limit of OpenSSL for the length of a chain.
 const maxDepth = 100
 
-// errorPage matches the addresses that ingress-nginx accepts in auth-tls-error-page.
-var errorPage = regexp.MustCompile(`^(https?://)?[A-Za-z0-9.-]+(:\d+)?(/[\w.-]+)*/?$`)
+// These match the values of auth-tls-error-page: the addresses that ingress-nginx accepts with and without validation,
+// and the paths and named locations that it accepts too.
+var (
+	errorPage      = regexp.MustCompile(`^(https?://)?[A-Za-z0-9.-]+(:\d+)?(/[\w.-]+)*/?$`)
+	anyErrorPage   = regexp.MustCompile(`^https?://[!#%-:<-z|~]+$`)
+	localErrorPage = regexp.MustCompile(`^(@[\w-]+|(/[\w.-]+)*/?)$`)
+)
 
 // tls reads how the proxy uses TLS with clients and backends.
 func (r *reader) tls() {
@@ -65,9 +70,13 @@ func (r *reader) clientAuth() *model.ClientAuth {
 	default: // also "Off": only the exact word lets more clients in
 		r.hint("auth-tls-verify-client", "clients need a certificate; write one of on, off, optional, optional_no_ca")
 	}
-	if page := r.text("auth-tls-error-page"); errorPage.MatchString(page) {
+	switch page := r.text("auth-tls-error-page"); {
+	case page == "":
+	case errorPage.MatchString(page), r.class != nil && r.class.Flags.NoValidation && anyErrorPage.MatchString(page):
 		a.ErrorPage = page
-	} else if page != "" {
+	case r.class != nil && !r.class.Flags.NoValidation && !localErrorPage.MatchString(page):
+		r.close("auth-tls-error-page", "ingress-nginx refuses this value without --enable-annotation-validation=false")
+	default:
 		r.problem("auth-tls-error-page", "clients without a valid certificate get error 400; write an address like "+
 			"https://example.com/help")
 	}
