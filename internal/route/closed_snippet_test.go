@@ -9,10 +9,7 @@ import (
 )
 
 func adoptedWith(t *testing.T, keys map[string]string, annotation, snippet, rule string) *model.Ingress {
-	g, i := nginx.ReadInstallation(nginx.Installation{Class: "nginx", Data: keys}), newIngress(t, "a", rule)
-	s := nginx.ReadFor(g, i.Name.Namespace, map[string]string{nginx.Prefix + annotation: snippet})
-	i.Policy, i.Server.Snippet, i.Adopted, i.Controller = s.Policy, s.Server, true, &g.Controller
-	return i
+	return takeOver(newIngress(t, "a", rule), nginx.ReadConfigMap(model.ObjectName{}, keys), annotation, snippet)
 }
 
 func TestAClosedHostHasNoProxyPass(t *testing.T) {

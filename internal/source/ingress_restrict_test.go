@@ -1,11 +1,9 @@
 package source_test
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 
-	"minato/internal/model"
+	annotations "minato/internal/source/nginx"
 )
 
 func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
@@ -39,13 +37,14 @@ func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
 
 func TestAnErrorPageWithAQueryNeedsTheFlagThatIngressNginxNeeds(t *testing.T) {
 	const page = "https://help.test/watch?v=abc"
-	a := adoption{annotations: keys{nginx + "auth-tls-secret": site.Namespace + "/ca", nginx + "auth-tls-error-page": page}}
-	refused := func(i *model.Ingress) bool { return strings.Contains(fmt.Sprint(i.Protection), "auth-tls-error-page") }
-	if !refused(a.build(t).Current().Ingress(site)) {
-		t.Error("the value is accepted without the flag")
+	read := func(flags ...string) annotations.Settings {
+		return annotations.ReadFor(annotations.ReadInstallation(annotations.Installation{Flags: flags}), "shop",
+			keys{nginx + "auth-tls-secret": "shop/ca", nginx + "auth-tls-error-page": page})
 	}
-	a.flags = "--enable-annotation-validation=false"
-	if i := a.build(t).Current().Ingress(site); refused(i) || i.Policy.TLS.Clients.ErrorPage != page {
-		t.Errorf("with the flag: %v, %+v", i.Protection, i.Policy.TLS.Clients)
+	if s := read(); len(s.Closed) != 1 {
+		t.Errorf("without the flag, it is closed for %q", s.Closed)
+	}
+	if s := read("--enable-annotation-validation=false"); len(s.Closed) > 0 || s.Policy.TLS.Clients.ErrorPage != page {
+		t.Errorf("with the flag: %q, %+v", s.Closed, s.Policy.TLS.Clients)
 	}
 }

@@ -2,7 +2,10 @@
 
 package nginxoracle
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // forwarded does with directives what the Lua code of ingress-nginx does with use-forwarded-headers.
 const forwarded = `
@@ -169,7 +172,8 @@ func TestErrorPages(t *testing.T) {
 		"only for errors of the proxy": {services: []string{"pages"}, differs: usual, annotations: map[string]string{
 			"custom-http-errors": "404,403", "default-backend": "pages", "denylist-source-range": "192.0.2.0/24",
 			"disable-proxy-intercept-errors": "true"},
-			nginx: directives{server: pages, location: "deny 192.0.2.0/24;"},
+			nginx: directives{server: pages,
+				location: strings.Replace(intercept, "errors on", "errors off", 1) + "deny 192.0.2.0/24;"},
 			requests: []request{failing(get(app), 404).expecting("body", "failed"),
 				failing(request{url: app, from: "192.0.2.1"}, 403).expecting("body", "page")}},
 		"unknown hosts": {flags: []string{"--default-backend-service=default/pages"}, services: []string{"pages"},
