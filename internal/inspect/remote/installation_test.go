@@ -70,6 +70,8 @@ func TestInstallationsInFiles(t *testing.T) {
 		says, lacks string
 	}{
 		"an Ingress alone": {files: all{web}, lossless: true, says: "not read: Service shop/web: not in the files"},
+		"on one machine, the class gets its own address": {files: all{usual, plain, web}, lossless: true,
+			says: "--take-over-class=minato \\\n  --take-over-class=nginx"},
 		"a misspelled Service fails as with ingress-nginx": {lossless: true, says: "- there is no Service shop/web",
 			files: all{web, `{apiVersion: v1, kind: Service, metadata: {namespace: shop, name: wep},
   spec: {ports: [{port: 80}]}}`}},

@@ -21,7 +21,8 @@ type Migration struct {
 	Ingresses   []IngressCheck    `json:"ingresses"` // in the order of their names
 	Controllers []ControllerCheck `json:"controllers"`
 	Values      Values            `json:"values"`
-	UpFlags     []string          `json:"upFlags"` // the arguments of `minato up` that mean the same as Values
+	UpFlags     []string          `json:"upFlags"`           // the arguments of `minato up` that mean the same as Values
+	UpSteps     []string          `json:"upSteps,omitempty"` // lines of a shell script that must run before `minato up`
 	Notes       []string          `json:"notes"`
 	NotRead     []string          `json:"notRead,omitempty"` // objects that the results take to be in order
 	Errors      []string          `json:"errors,omitempty"`  // of manifests; their objects are missing from the results
@@ -115,7 +116,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 			out.Controllers = append(out.Controllers, s.check(out.Values.add(s)))
 		}
 	}
-	out.UpFlags, out.Notes = upFlags(all)
+	out.UpFlags, out.Notes, out.UpSteps = upFlags(all)
 	others := map[string]bool{}
 	for _, i := range m.Ingresses {
 		c := m.checkIngress(i, all)
@@ -195,7 +196,8 @@ var (
 	missingService = regexp.MustCompile(`there is no Service ([\w-]+)/([\w-]+)`)
 	// failsAlike matches the problems that ingress-nginx has too: missing objects and flags, and paths that are taken.
 	failsAlike = regexp.MustCompile(`there is no (Service|Secret) |^Service \S+ has no TCP |no such ConfigMap|` +
-		`^Secret \S+ .*cannot be used|ssl-passthrough has no effect without|already belongs to the older Ingress`)
+		`^Secret \S+ .*cannot be used|ssl-passthrough has no effect without|already belongs to the older Ingress|` +
+		`^the certificate in Secret \S+ is for `)
 )
 
 // mayExist reports whether a problem is only that the files lack a Service which is likely to exist elsewhere.

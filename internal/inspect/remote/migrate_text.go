@@ -45,7 +45,9 @@ func (m Migration) WriteText(w io.Writer) error {
 		if err := m.WriteValues(&b); err != nil {
 			return err
 		}
-		b.WriteString("\nOn a single machine:\n\nminato up")
+		b.WriteString("\nOn a single machine:\n\n")
+		writeLines(&b, "", m.UpSteps)
+		b.WriteString("sudo minato up --replace --detach")
 		for _, flag := range m.UpFlags {
 			b.WriteString(" \\\n  " + shellWord(flag))
 		}

@@ -122,38 +122,3 @@ func (s *successor) exposes(stream model.Stream) bool {
 	return s.HostNetwork || slices.ContainsFunc(s.HostPorts, leads) ||
 		slices.ContainsFunc(s.Services, func(o installation.Service) bool { return slices.ContainsFunc(o.Ports, leads) })
 }
-
-// upFlags returns the arguments for one process that serves all classes, and what they cannot express.
-func upFlags(all []*successor) (flags, notes []string) {
-	var classes []string
-	flags, notes = []string{}, []string{}
-	shares := false
-	for _, s := range all {
-		if len(s.snapshot.Controllers) > 1 {
-			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(s.Classes, ", ")+
-				" has an address of its own")
-		}
-		for _, c := range s.snapshot.Controllers {
-			if slices.Contains(classes, c.Class) {
-				notes = append(notes, fmt.Sprintf("several controllers serve class %q; the flags for `minato up` are those of "+
-					"the first one", c.Class))
-				continue
-			}
-			classes, shares = append(classes, c.Class), shares || s.config.ShareHosts
-			flags = append(flags, "--take-over-class="+c.Class)
-			if s.config.ConfigMap != "" {
-				flags = append(flags, "--take-over-configmap="+c.Class+"="+s.config.ConfigMap)
-			}
-			for _, flag := range s.config.Flags {
-				flags = append(flags, "--take-over-flag="+c.Class+":"+flag)
-			}
-			for _, key := range s.config.Defaults {
-				flags = append(flags, "--take-over-default="+c.Class+":"+key)
-			}
-		}
-	}
-	if shares {
-		flags = append(flags, "--share-hosts")
-	}
-	return flags, slices.Compact(notes)
-}

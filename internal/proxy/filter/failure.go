@@ -76,7 +76,8 @@ func redirectError(x *exchange) {
 	a := x.policy.Answer
 	bare := x.source == fromPolicy && a != nil && a.Body.String() == ""
 	to := x.policy.ErrorRedirects[x.response.Status]
-	if to != nil && (x.source == fromRefusal || bare) && !x.silent && !slices.Contains(x.policy.Errors, x.response.Status) {
+	if to != nil && (x.source == fromRefusal || bare) && !x.silent &&
+		!slices.Contains(x.policy.Errors, x.response.Status) {
 		x.redirect(to.Status, x.address(to.Location))
 	}
 }

@@ -1,0 +1,94 @@
+package remote
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/source"
+)
+
+// upFlags returns the arguments for one process that serves all classes, what they cannot express, and the lines of
+// a shell script that must run first.
+func upFlags(all []*successor) (flags, notes, steps []string) {
+	var classes []string
+	flags, notes = []string{}, []string{}
+	shares := false
+	all, shared := withSharedFirst(all)
+	if shared == "" && len(all) > 0 {
+		flags = append(flags, "--take-over-class="+source.DefaultIngressClass) // so all others get their own addresses
+	}
+	for _, s := range all {
+		if len(s.snapshot.Controllers) > 1 {
+			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(s.Classes, ", ")+
+				" has an address of its own")
+		}
+		for _, c := range s.snapshot.Controllers {
+			if slices.Contains(classes, c.Class) {
+				notes = append(notes, fmt.Sprintf("several controllers serve class %q; the flags for `minato up` are those of "+
+					"the first one", c.Class))
+				continue
+			}
+			classes, shares = append(classes, c.Class), shares || s.config.ShareHosts
+			flags, steps = append(flags, "--take-over-class="+c.Class), append(steps, s.upSteps(c, c.Class == shared)...)
+			if s.config.ConfigMap != "" {
+				flags = append(flags, "--take-over-configmap="+c.Class+"="+s.config.ConfigMap)
+			}
+			for _, flag := range s.config.Flags {
+				flags = append(flags, "--take-over-flag="+c.Class+":"+flag)
+			}
+			for _, key := range s.config.Defaults {
+				flags = append(flags, "--take-over-default="+c.Class+":"+key)
+			}
+		}
+	}
+	if shares {
+		flags = append(flags, "--share-hosts")
+	}
+	return flags, slices.Compact(notes), steps
+}
+
+// withSharedFirst finds a class that needs the ports of the node, and can share them. shared is empty if there is none.
+func withSharedFirst(all []*successor) (_ []*successor, shared string) {
+	at := slices.IndexFunc(all, func(s *successor) bool {
+		return s.usesHostPorts() && !s.settings().Edge.ProxyProtocol && len(s.sourceRanges()) == 0
+	})
+	if at < 0 {
+		return all, ""
+	}
+	return slices.Concat(all[at:at+1], all[:at], all[at+1:]), all[at].settings().Class
+}
+
+func (s *successor) sourceRanges() []string {
+	if len(s.Services) == 0 {
+		return nil
+	}
+	return s.Services[0].SourceRanges
+}
+
+// upSteps names the Service of a class, and keeps out the clients that the Service of ingress-nginx keeps out.
+func (s *successor) upSteps(c *model.Controller, shared bool) []string {
+	name := model.ClassService(c.Class)
+	if shared {
+		name = model.IngressService
+	}
+	steps := []string{fmt.Sprintf("# class %s gets Service %s", c.Class, name)}
+	for _, stream := range c.Streams {
+		if !s.exposes(stream) {
+			steps = append(steps, fmt.Sprintf("# WARNING: minato up opens port %d/%s, which is closed today; first remove it "+
+				"from its ConfigMap", stream.Port, stream.Protocol))
+		}
+	}
+	if ranges := s.sourceRanges(); len(ranges) > 0 {
+		list, _ := json.Marshal(ranges) // texts can always be encoded
+		steps = append(steps, "echo "+shellWord(fmt.Sprintf(protectedService, name.Namespace, name.Name, list))+
+			" | minato kubectl apply -f -")
+	}
+	return steps
+}
+
+const protectedService = `{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": %q, "name": %q},
+  "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ipFamilyPolicy": "PreferDualStack",
+  "ports": [{"name": "http", "port": 80}, {"name": "https", "port": 443}], "loadBalancerSourceRanges": %s}}`
