@@ -99,8 +99,11 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 		s.Closed = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
 	}
 	for _, d := range all {
-		if !tunes(d) && !lacking(d) && d.Name != "expires" {
+		if d.Name != "expires" && !tunes(d) && !lacking(d) {
 			c.steps++
+		}
+		if c.steps > maxSteps { // compile refuses the whole snippet
+			break
 		}
 		switch err := c.directive(s, d, at); {
 		case errors.Is(err, errUnknown):

@@ -39,7 +39,6 @@ var (
 	// word matches the words that end at the same place for nginx and gonginx.
 	word = regexp.MustCompile(`(?s)^(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|` +
 		`(?:[^\s;{}\\"'#\x60]|\\[^\s;{}]|\$\{\w+\})(?:[^\s;{}\\]|\\[^\s;{}]|\$\{\w+\})*)$`)
-	space   = regexp.MustCompile(`^(?:[ \t\r\n]|#[^\n]*)*`)
 	escapes = strings.NewReplacer(backslashes, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t", `\r`, "\r", `\n`, "\n")
 	// luaText matches the strings and comments of Lua, in which braces do not count for nginx.
 	luaText = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|--(?:[^\[\n][^\n]*)?\n`)
@@ -77,8 +76,11 @@ type comparison struct {
 }
 
 func (c *comparison) skip() {
-	if !c.failed {
-		c.rest = c.rest[len(space.FindString(c.rest)):]
+	for !c.failed {
+		if c.rest = strings.TrimLeft(c.rest, " \t\r\n"); !strings.HasPrefix(c.rest, "#") {
+			return
+		}
+		_, c.rest, _ = strings.Cut(c.rest, "\n")
 	}
 }
 
@@ -92,7 +94,8 @@ func (c *comparison) take(token string, ok bool) {
 }
 
 func (c *comparison) word(written string) string {
-	if c.take(written, word.MatchString(written)); c.failed {
+	plain := written != "" && !strings.ContainsAny(written, " \t\r\n\f;{}\\\"'#`") // most are, and word is slow
+	if c.take(written, plain || word.MatchString(written)); c.failed {
 		return ""
 	}
 	ends := " \t\r\n;{"
