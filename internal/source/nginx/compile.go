@@ -99,17 +99,18 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 		s.Closed = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
 	}
 	for _, d := range all {
-		if d.Name != "expires" && !tunes(d) && !lacking(d) {
-			c.steps++
-		}
 		if c.steps > maxSteps { // compile refuses the whole snippet
 			break
 		}
+		ignored := len(c.needless) + len(c.lacking)
 		switch err := c.directive(s, d, at); {
 		case errors.Is(err, errUnknown):
 			s.Closed = cmp.Or(s.Closed, fmt.Sprintf("minato does not support its directive %.50s here", d.Name))
 		case err != nil:
 			s.Closed = cmp.Or(s.Closed, fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
+		}
+		if d.HasBlock || d.Name != "expires" && ignored == len(c.needless)+len(c.lacking) {
+			c.steps++
 		}
 	}
 	return s
