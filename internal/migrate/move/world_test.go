@@ -51,7 +51,7 @@ type world struct {
 	verified []string                // for each round of probes, who served
 	more     func(pods []corev1.Pod) // further controllers and checks, at the end of each step
 	ask      Asker
-	log      strings.Builder
+	log      progress
 }
 
 const kubeProxy, agent = "kube-proxy", survey.AgentName
