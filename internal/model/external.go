@@ -2,7 +2,6 @@ package model
 
 import (
 	"net/netip"
-	"slices"
 	"time"
 )
 
@@ -14,18 +13,27 @@ func MayReach(a netip.Addr) bool {
 	}
 	b := a.As16()
 	switch a = a.Unmap(); {
-	case !a.IsGlobalUnicast(), within(a, "0.0.0.0/8", "::/96", "100.100.100.200/32", "fd00:ec2::/32", "fd20:ce::254/128"):
+	case !a.IsGlobalUnicast(), Within(onlyForTheMachine, a):
 		return false
-	case within(a, "64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96"): // a translator makes it an address of IPv4
+	case Within(translatedToIPv4, a):
 		return MayReach(netip.AddrFrom4([4]byte(b[12:])))
-	case within(a, "2002::/16"): // 6to4
+	case Within(sixToFour, a):
 		return MayReach(netip.AddrFrom4([4]byte(b[2:6])))
 	}
 	return true
 }
 
-func within(a netip.Addr, ranges ...string) bool {
-	return slices.ContainsFunc(ranges, func(r string) bool { return netip.MustParsePrefix(r).Contains(a) })
+var (
+	onlyForTheMachine = mustParseRanges("0.0.0.0/8", "::/96", "100.100.100.200/32", "fd00:ec2::/32", "fd20:ce::254/128")
+	translatedToIPv4  = mustParseRanges("64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96")
+	sixToFour         = mustParseRanges("2002::/16")
+)
+
+func mustParseRanges(texts ...string) (all []netip.Prefix) {
+	for _, text := range texts {
+		all = append(all, netip.MustParsePrefix(text))
+	}
+	return all
 }
 
 // AuthCache says for how long the answers of the server of auth-url are used again, and for which requests.

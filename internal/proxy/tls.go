@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
 	"minato/internal/route"
@@ -14,11 +15,7 @@ import (
 )
 
 // cipherSuites are those of TLS 1.2, as in ingress-nginx. TLS 1.3 has its own.
-var cipherSuites = []uint16{
-	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
-	tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
-}
+var cipherSuites = model.ClientSuites.IDs()
 
 // terminator terminates TLS, with the certificates of the current plan.
 type terminator struct {

@@ -151,11 +151,6 @@ func (p *Plan) Empty() bool {
 	})
 }
 
-// Backends returns the backends behind a port of any Service, of which no rule needs to know.
-func (p *Plan) Backends(n model.ServiceName, port uint16) []*model.Backend {
-	return planPool(table.PoolName{Service: n, Port: port}, p.snapshot).Backends
-}
-
 // Pool returns a pool. It is never nil for one that a rule of this plan names.
 func (p *Plan) Pool(n table.PoolName) *Pool {
 	pool, _ := p.pools.Get(n)

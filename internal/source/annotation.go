@@ -91,7 +91,8 @@ func matchesAny(patterns, name string) bool {
 
 // isOff reports whether a value turns a feature off.
 func isOff(value string) bool {
-	return slices.Contains([]string{"", "false", "off", "none", "no", "0", "f"}, strings.ToLower(strings.TrimSpace(value)))
+	value = strings.TrimSpace(value)
+	return value == "" || nginx.TurnsOff(value)
 }
 
 func list(value string) []string {

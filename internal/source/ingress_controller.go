@@ -187,9 +187,8 @@ func (w *world) joinController(i *model.Ingress) {
 	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
 	if a, e := i.Policy.Access, i.Controller.Edge; a != nil && len(a.Allow)+len(a.Deny) > 0 && e.RealIP &&
 		slices.ContainsFunc(e.Trusted, everybody) {
-		hint := fmt.Sprintf("as in ingress-nginx, any client can pass its lists of addresses with the header %s; set "+
-			"proxy-real-ip-cidr to the addresses of the proxies in front", e.ForHeader)
-		i.Warnings, i.Hints = append(slices.Clip(i.Warnings), hint), append(slices.Clip(i.Hints), hint)
+		addHint(i, fmt.Sprintf("as in ingress-nginx, any client can pass its lists of addresses with the header %s; set "+
+			"proxy-real-ip-cidr to the addresses of the proxies in front", e.ForHeader))
 	}
 }
 

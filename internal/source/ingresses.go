@@ -165,9 +165,8 @@ func (w *world) allowPassthrough(i *model.Ingress) {
 	}
 	i.Passthrough = false
 	if w.Policy.AdoptAll { // nobody knows the flags with which minato would run
-		hint := "annotation " + nginx.Prefix + "ssl-passthrough works with the flag --ssl-passthrough of minato " +
-			"(ingress-nginx: --enable-ssl-passthrough)"
-		i.Warnings, i.Hints = append(i.Warnings, hint), append(i.Hints, hint)
+		addHint(i, "annotation "+nginx.Prefix+"ssl-passthrough works with the flag --ssl-passthrough of minato "+
+			"(ingress-nginx: --enable-ssl-passthrough)")
 		return
 	}
 	i.Warnings = append(i.Warnings, "annotation "+nginx.Prefix+"ssl-passthrough has no effect without "+

@@ -106,18 +106,23 @@ func endpointsIn(ipv6 bool, from ...*model.BackendSlice) []discoveryv1.Endpoint 
 	all := []discoveryv1.Endpoint{}
 	for _, b := range slices.CompactFunc(backends,
 		func(a, b model.Backend) bool { return a.Addr.Addr() == b.Addr.Addr() }) {
-		e := discoveryv1.Endpoint{Addresses: []string{b.Addr.Addr().String()},
-			Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating}}
-		if b.NodeName != "" {
-			e.NodeName = &b.NodeName
-		}
-		if b.Zone != "" {
-			e.Zone = &b.Zone
-		}
-		if namespace, name, ok := strings.Cut(b.Target, "/"); ok {
-			e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
-		}
-		all = append(all, e)
+		all = append(all, EndpointOf(b))
 	}
 	return all
+}
+
+// EndpointOf returns a backend as an EndpointSlice has it.
+func EndpointOf(b model.Backend) discoveryv1.Endpoint {
+	e := discoveryv1.Endpoint{Addresses: []string{b.Addr.Addr().String()},
+		Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating}}
+	if b.NodeName != "" {
+		e.NodeName = &b.NodeName
+	}
+	if b.Zone != "" {
+		e.Zone = &b.Zone
+	}
+	if namespace, name, ok := strings.Cut(b.Target, "/"); ok {
+		e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
+	}
+	return e
 }

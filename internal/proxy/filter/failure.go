@@ -2,7 +2,6 @@ package filter
 
 import (
 	"errors"
-	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -14,7 +13,6 @@ import (
 // fail answers when there is no response of a backend.
 func (x *exchange) fail(err error) bool {
 	defer x.debug("ingress: request failed", err)
-	timeout, _ := errors.AsType[net.Error](err)
 	x.response.Last = errors.Is(err, message.ErrSwitch) // the client may believe that it has switched, too
 	switch failure := x.upload.failure(); {
 	case failure != nil && x.out.Body.Stream != nil: // the request of replaceError has no body
@@ -28,7 +26,7 @@ func (x *exchange) fail(err error) bool {
 		return x.refuse(http.StatusNotFound, noRule)
 	case errors.Is(err, upstream.ErrNoBackend):
 		return x.refuse(http.StatusServiceUnavailable, "The Service behind this address has no backend that is ready.")
-	case timeout != nil && timeout.Timeout():
+	case upstream.TimedOut(err):
 		return x.refuse(http.StatusGatewayTimeout, "The backend did not answer in time.")
 	}
 	return x.refuse(http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")

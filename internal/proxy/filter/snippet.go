@@ -58,8 +58,8 @@ func replaceField(h *message.Header, name, value string) {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
 			return len(f.Name) >= len(start) && strings.EqualFold(f.Name[:len(start)], start) && !message.Framing(f.Name)
 		})
-	} else if h.Del(name); value != "" {
-		h.Add(name, value)
+	} else {
+		replace(h, name, value)
 	}
 }
 

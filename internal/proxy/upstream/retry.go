@@ -67,8 +67,7 @@ func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Reque
 		case attempts == c.tries() || ctx.Err() != nil || r.Within > 0 && time.Since(began) >= r.Within:
 			return false, err
 		case err != nil:
-			failure, _ := errors.AsType[net.Error](err)
-			timeout := failure != nil && failure.Timeout()
+			timeout := TimedOut(err)
 			return (timeout && !r.NoTimeouts || !timeout && !r.NoErrors) && (repeatable || unreached(err)), err
 		case repeatable && slices.Contains(r.Codes, res.Status):
 			res.Body.Close()
@@ -125,4 +124,10 @@ func (t *attemptTimer) expired() bool { return t != nil && !time.Now().Before(t.
 func (t *attemptTimer) end() {
 	t.Stop()
 	t.cancel()
+}
+
+// TimedOut reports whether an attempt has failed because a time limit has passed.
+func TimedOut(err error) bool {
+	failure, ok := errors.AsType[net.Error](err)
+	return ok && failure.Timeout()
 }

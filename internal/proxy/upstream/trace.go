@@ -2,8 +2,6 @@ package upstream
 
 import (
 	"context"
-	"errors"
-	"net"
 	"net/http"
 	"net/netip"
 	"sync/atomic"
@@ -89,10 +87,10 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 }
 
 func (t *Trace) statusOf(err error) int {
-	switch timeout, _ := errors.AsType[net.Error](err); {
+	switch {
 	case t.Err() != nil:
 		return 0
-	case timeout != nil && timeout.Timeout():
+	case TimedOut(err):
 		return http.StatusGatewayTimeout
 	}
 	return http.StatusBadGateway

@@ -42,7 +42,6 @@ func (g *Global) readConnections(keys *reader) {
 func buffersFit(text string) bool {
 	number, size, _ := strings.Cut(text, " ")
 	n, err := strconv.ParseInt(number, 10, 64)
-	r := reader{annotations: map[string]string{Prefix + "size": size}, Settings: Settings{Read: map[string]bool{}}}
-	each := r.size("size")
+	each, _ := parseSize(size) // 0 if it is not a size
 	return err == nil && each > 0 && n <= maxHead/each
 }

@@ -154,9 +154,8 @@ func (c *compiler) pathSetting(name, value string) (err error) {
 	case "proxy_send_timeout", "grpc_send_timeout":
 		c.send, err = parseTime(value)
 	case "client_max_body_size":
-		sizes := reader{annotations: map[string]string{Prefix + name: value}, Settings: Settings{Read: map[string]bool{}}}
-		size := sizes.size(name)
-		if value == "" || len(sizes.Problems) > 0 {
+		size, ok := parseSize(value)
+		if value == "" || !ok {
 			return errArguments
 		}
 		c.maxBody = &size
@@ -297,23 +296,25 @@ func parseExpires(value string) (*model.Expires, error) {
 	return &model.Expires{Seconds: int(d / time.Second)}, nil
 }
 
+const day, longestTime = 24 * time.Hour, 100 * 365 * 24 * time.Hour
+
+var timeUnits = map[string]time.Duration{"y": 365 * day, "M": 30 * day, "w": 7 * day, "d": day, "h": time.Hour,
+	"m": time.Minute, "s": time.Second, "": time.Second, "ms": time.Millisecond}
+
 var timePart = regexp.MustCompile(`^(\d{1,9})(ms|[yMwdhms]|$) *`)
 
 // parseTime reads a time as nginx writes it, such as "1h 30m".
 func parseTime(text string) (sum time.Duration, err error) {
-	const day, longest = 24 * time.Hour, 100 * 365 * 24 * time.Hour
-	units := map[string]time.Duration{"y": 365 * day, "M": 30 * day, "w": 7 * day, "d": day, "h": time.Hour,
-		"m": time.Minute, "s": time.Second, "": time.Second, "ms": time.Millisecond}
 	for first := true; first || text != ""; first = false {
 		m := timePart.FindStringSubmatch(text)
 		if m == nil {
 			return 0, errArguments
 		}
 		n, _ := strconv.Atoi(m[1]) // it has at most nine digits
-		if time.Duration(n) > (longest-sum)/units[m[2]] {
+		if time.Duration(n) > (longestTime-sum)/timeUnits[m[2]] {
 			return 0, errArguments
 		}
-		sum, text = sum+time.Duration(n)*units[m[2]], text[len(m[0]):]
+		sum, text = sum+time.Duration(n)*timeUnits[m[2]], text[len(m[0]):]
 	}
 	return sum, nil
 }

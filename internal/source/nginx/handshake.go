@@ -22,7 +22,7 @@ func (g *Global) readTLS(keys *reader) {
 	if t.Versions, ok = keys.versions("ssl-protocols"); !ok {
 		g.Closed.All = append(g.Closed.All, "ssl-protocols (it is not a list like \"TLSv1.2 TLSv1.3\")")
 	}
-	if turnsOff(keys.annotations[Prefix+"ssl-early-data"]) { // if it is on, it is reported as without effect
+	if TurnsOff(keys.annotations[Prefix+"ssl-early-data"]) { // if it is on, it is reported as without effect
 		keys.satisfied("ssl-early-data")
 	}
 }

@@ -209,11 +209,23 @@ func (r *reader) option(name string, options ...string) string {
 	return options[i]
 }
 
-// size reads a size as nginx writes it: a number with k, m or g of 1024.
 func (r *reader) size(name string) int64 {
-	s := strings.ToLower(r.text(name))
+	n, ok := parseSize(r.text(name))
+	if !ok {
+		report := r.hint
+		if name == "proxy-body-size" { // the default of ingress-nginx is a limit
+			report = r.problem
+		}
+		report(name, `write a size like "8m", or "0" for no limit`)
+	}
+	return n
+}
+
+// parseSize reads a size as nginx writes it: a number with k, m or g of 1024. An empty text is 0.
+func parseSize(text string) (size int64, ok bool) {
+	s := strings.ToLower(strings.TrimSpace(text))
 	if s == "" {
-		return 0
+		return 0, true
 	}
 	digits, shift := strings.TrimRight(s, "bkmg"), 0
 	switch s[len(digits):] {
@@ -229,14 +241,9 @@ func (r *reader) size(name string) int64 {
 	}
 	n, err := strconv.ParseUint(digits, 10, 62-shift)
 	if err != nil {
-		report := r.hint
-		if name == "proxy-body-size" { // the default of ingress-nginx is a limit
-			report = r.problem
-		}
-		report(name, `write a size like "8m", or "0" for no limit`)
-		return 0
+		return 0, false
 	}
-	return int64(n) << shift
+	return int64(n) << shift, true
 }
 
 // list returns the parts of a value between commas.

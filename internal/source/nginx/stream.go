@@ -125,16 +125,13 @@ var timeSpanPart = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
 
 // parseTimeSpan reads a time as nginx does: numbers with units, of which that for seconds may be missing at the end.
 func parseTimeSpan(text string) (sum time.Duration, ok bool) {
-	const day, longest = 24 * time.Hour, 100 * 365 * 24 * time.Hour
-	units := map[string]time.Duration{"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute,
-		"h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": 365 * day}
 	for text != "" {
 		m := timeSpanPart.FindStringSubmatch(text)
 		if m == nil {
 			return 0, false
 		}
 		n, _ := strconv.ParseInt(m[1], 10, 64) // it has ten digits at most
-		sum = min(sum+min(time.Duration(n), longest/units[m[2]])*units[m[2]], longest)
+		sum = min(sum+min(time.Duration(n), longestTime/timeUnits[m[2]])*timeUnits[m[2]], longestTime)
 		text, ok = text[len(m[0]):], true
 	}
 	return sum, ok

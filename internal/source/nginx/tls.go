@@ -53,7 +53,7 @@ func (r *reader) clientAuth() *model.ClientAuth {
 			"pass-certificate-to-upstream"} {
 			switch name := "auth-tls-" + part; {
 			case r.text(name) == "":
-			case r.class != nil || turnsOff(r.text(name)):
+			case r.class != nil || TurnsOff(r.text(name)):
 				r.hint(name, "it has no effect without auth-tls-secret")
 			default:
 				closeHosts(name, "it needs auth-tls-secret")
@@ -94,7 +94,8 @@ func (r *reader) clientAuth() *model.ClientAuth {
 	return a
 }
 
-func turnsOff(value string) bool {
+// TurnsOff reports whether a value is one of the words for "off".
+func TurnsOff(value string) bool {
 	return slices.Contains([]string{"false", "off", "none", "no", "0", "f"}, strings.ToLower(value))
 }
 

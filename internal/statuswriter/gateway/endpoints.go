@@ -16,6 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/statuswriter"
 )
 
 // maxEndpoints is the API's limit for one EndpointSlice.
@@ -38,7 +39,7 @@ func (w *Writer) slicesOf(s *model.Snapshot, g *model.Gateway, f *front,
 		}
 		byFamily := map[bool][]discoveryv1.Endpoint{}
 		for _, b := range w.proxies(s, have, p) {
-			byFamily[b.Addr.Addr().Is6()] = append(byFamily[b.Addr.Addr().Is6()], endpointOf(b))
+			byFamily[b.Addr.Addr().Is6()] = append(byFamily[b.Addr.Addr().Is6()], statuswriter.EndpointOf(b))
 		}
 		for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 			chunks := slices.Chunk(byFamily[family == discoveryv1.AddressTypeIPv6], maxEndpoints)
@@ -90,21 +91,6 @@ func (w *Writer) listeningNodes(s *model.Snapshot, have *model.Service, p model.
 		}
 	}
 	return byReady[len(byReady[true]) > 0]
-}
-
-func endpointOf(b model.Backend) discoveryv1.Endpoint {
-	e := discoveryv1.Endpoint{Addresses: []string{b.Addr.Addr().String()},
-		Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating}}
-	if b.NodeName != "" {
-		e.NodeName = &b.NodeName
-	}
-	if b.Zone != "" {
-		e.Zone = &b.Zone
-	}
-	if namespace, name, ok := strings.Cut(b.Target, "/"); ok {
-		e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
-	}
-	return e
 }
 
 // reconcileSlices writes the wanted slices of a Service, and then deletes the others that it has from this writer.
