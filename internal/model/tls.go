@@ -48,7 +48,7 @@ type ClientMode string
 // The modes, with the names that they have in nginx.
 const (
 	ClientRequired ClientMode = "on"             // those with a valid certificate
-	ClientIgnored  ClientMode = "off"            // all: nobody is asked for a certificate
+	ClientIgnored  ClientMode = "off"            // all clients; the proxy asks for no certificate
 	ClientOptional ClientMode = "optional"       // also those without a certificate
 	ClientAnyCA    ClientMode = "optional_no_ca" // also those with a certificate of an unknown CA
 )

@@ -48,7 +48,7 @@ type staple struct {
 	expires, used time.Time
 }
 
-// answerFor returns the answer to staple to a chain; nil if there is none yet. It never waits for the responder.
+// answerFor returns the OCSP response for a chain, or nil if there is none yet. It never waits for the responder.
 func (s *stapler) answerFor(chain [][]byte) []byte {
 	if len(chain) < 2 || max(len(chain[0]), len(chain[1])) > maxStapleSize || !bytes.Contains(chain[0], ocspMethod) {
 		return nil

@@ -152,7 +152,7 @@ func TestTheOracleFindsDifferences(t *testing.T) {
 		requests: []request{
 			{url: "http://app.test/"},
 			{url: "http://app.test/", expect: outcome{"status": "201"},
-				differs: differences{"* X-*": "only nginx is told to add them", "body": "it does not"}},
+				differs: differences{"* X-*": "only nginx is told to add them", "body": "declared, but both are equal"}},
 			{url: "http://app.test/?deny=1", differs: differences{"header *": "nginx answers", "web *": "nginx answers"}},
 		},
 	}.run(t)

@@ -184,7 +184,7 @@ func (c takeOverChecker) checkStatus() {
 	}
 }
 
-// gitOpsKeys are labels and annotations by which tools mark the objects that they keep as a repository says.
+// gitOpsKeys are the labels and annotations with which GitOps tools mark the objects that they manage.
 var gitOpsKeys = [][2]string{
 	{"argocd.argoproj.io/tracking-id", "Argo CD"}, {"argocd.argoproj.io/instance", "Argo CD"},
 	{"helm.toolkit.fluxcd.io/name", "Flux"}, {"kustomize.toolkit.fluxcd.io/name", "Flux"},

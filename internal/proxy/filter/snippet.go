@@ -14,9 +14,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// runSnippetsAgain repeats a look-up in which snippets did not know the client yet: the class of the host says who it
-// is and which of its headers count, and the host checks its certificate. As in ingress-nginx, they never see a
-// forwarded scheme or host.
+// runSnippetsAgain repeats the look-up if snippets have run before the client was known. Only the host's class gives
+// the client's address and the headers that count, and only the host verifies its certificate. As in ingress-nginx,
+// snippets never see a forwarded scheme or host.
 func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.Result {
 	before := x.origin
 	x.enterClass(found.Snippets.Controller)

@@ -50,7 +50,8 @@ func (p *Pool) followName() error {
 	}
 }
 
-// setExternal reports whether the pool still has the name to which the addresses belong.
+// setExternal makes the addresses of a name the endpoints of the pool. If the pool has another name by now, it changes
+// nothing and returns false.
 func (p *Pool) setExternal(e *external, addrs []netip.AddrPort) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

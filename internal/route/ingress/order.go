@@ -68,8 +68,8 @@ func (s *ruleSet) all() []*rule {
 	return slices.DeleteFunc(all, func(r *rule) bool { return r == nil })
 }
 
-// find returns the rule that a plain request for a path gets; nil if there is none. It skips the expressions
-// that backtrack, because a plan must not take their time.
+// find returns the rule for a plain request to a path, or nil. It skips expressions that backtrack, because they would
+// slow down planning.
 func (s *ruleSet) find(path string) *rule {
 	for _, r := range s.sortedPaths() {
 		if r.Backtracking == nil && r.Matches(path, table.PlainRequest) {

@@ -45,8 +45,8 @@ type Rule struct {
 
 	Backends []Backend // empty if Policy has an Answer
 	Mirrors  []Mirror  // beside those of Policy
-	// ErrorPool answers the statuses in Policy.Errors, and with Policy.DefaultBackend all requests while no endpoint is
-	// ready. It is the zero value if there is none.
+	// ErrorPool answers the statuses in Policy.Errors. With Policy.DefaultBackend, it also answers all requests while
+	// no endpoint is ready. It is zero if the rule has no such pool.
 	ErrorPool PoolName
 }
 

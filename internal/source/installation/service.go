@@ -32,7 +32,7 @@ type Service struct {
 	SourceRanges  []string
 }
 
-// Port is a port of a Service or of a node, and the port of the container to which it leads.
+// Port maps a Service port or a host port to a container port.
 type Port struct {
 	Number, Target int32
 	UDP            bool

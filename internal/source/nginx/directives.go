@@ -27,7 +27,7 @@ var (
 		`limit_(req|conn|rate)\w*|proxy_(cache\w*|no_cache|force_ranges|ignore_\w+|cookie_\w+|redirect|pass_header|` +
 		`next_upstream\w*|intercept_errors|ssl_(server_)?name)|error_page|absolute_redirect|underscores_in_headers|` +
 		`ignore_invalid_headers|ssl_stapling\w*|(opentelemetry|opentracing)\w*|split_clients|upstream)$`)
-	// optional matches directives that restrict nobody while they are off.
+	// optional matches directives that can protect, but are safe to leave out if their value is "off".
 	optional = regexp.MustCompile(`^(auth_basic|auth_request|modsecurity|ssl_verify_client|proxy_pass_request_body)$`)
 
 	// connectionHeaders matches what belongs to a connection, and so to the proxy. It also has the mark against loops.

@@ -17,7 +17,7 @@ type restrictions struct {
 
 const allowSnippets = "allow-snippet-annotations"
 
-// readRestrictions reads these keys. Without a ConfigMap, nobody knows that snippets were forbidden.
+// readRestrictions reads the keys that limit annotations. If the ConfigMap is unknown, snippets count as allowed.
 func (g *Global) readRestrictions(keys *reader) {
 	g.noSnippets = !keys.flagOr(allowSnippets, g.ConfigMap == model.ObjectName{})
 	words := strings.Split(keys.text("annotation-value-word-blocklist"), ",")
