@@ -5,10 +5,11 @@ package doctor
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/nfnl"
 )
 
 // Feature is a kernel feature with the result of trying it.
@@ -19,13 +20,6 @@ type Feature struct {
 	Without string // the consequence if it is missing; empty if no instance can run then
 	Cure    string // for a feature without a module
 	Err     error
-}
-
-// absent reports whether the kernel does not know the feature. With other errors, it knows it but refuses its use.
-func (f Feature) absent() bool {
-	var errno unix.Errno
-	return errors.As(f.Err, &errno) && slices.Contains([]unix.Errno{unix.ENOENT, unix.ENODEV, unix.EOPNOTSUPP,
-		unix.EPROTONOSUPPORT, unix.EAFNOSUPPORT}, errno)
 }
 
 func features(_ context.Context, s System, _ Want) (Finding, error) { return judge(s.Features()) }
@@ -74,7 +68,7 @@ func cure(missing []Feature) string {
 		switch {
 		case f.Cure != "":
 			return f.Cure
-		case f.absent() && f.Module != "":
+		case nfnl.Absent(f.Err) && f.Module != "":
 			modules, options = append(modules, "modprobe "+f.Module), append(options, "CONFIG_"+f.Option)
 		}
 	}

@@ -5,6 +5,8 @@ package nfnl
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -37,6 +39,15 @@ func (e *Error) Error() string {
 }
 
 func (e *Error) Unwrap() error { return e.Errno }
+
+// Absent reports whether an error says that the kernel lacks a feature, as it does without the feature's module. With
+// other errors, the kernel knows the feature but refuses its use.
+func Absent(err error) bool {
+	errno, _ := errors.AsType[unix.Errno](err)
+	_, aboutFile := errors.AsType[*fs.PathError](err)
+	return !aboutFile && slices.Contains([]unix.Errno{unix.ENOENT, unix.ENODEV, unix.EOPNOTSUPP, unix.EPROTONOSUPPORT,
+		unix.EAFNOSUPPORT}, errno)
+}
 
 // newError decodes an error response (NETLINK_EXT_ACK). It contains the header of the failed message, and attributes.
 func newError(m Message, b *Batch) *Error {

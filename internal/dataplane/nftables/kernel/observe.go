@@ -36,10 +36,10 @@ func explainFloor(err error) error {
 	_ = unix.Uname(&system) // cannot fail
 	release := unix.ByteSliceToString(system.Release[:])
 	var refusal *nfnl.Error
-	switch refused := errors.As(err, &refusal); {
-	case refused && refusal.Errno != unix.EPERM && version.Older(release, version.MinimumKernel):
+	switch {
+	case errors.As(err, &refusal) && refusal.Errno != unix.EPERM && version.Older(release, version.MinimumKernel):
 		return fmt.Errorf("this is Linux %s, but minato needs Linux %s or newer: %w", release, version.MinimumKernel, err)
-	case refused && refusal.Errno == unix.ENOENT, errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.EPROTONOSUPPORT):
+	case nfnl.Absent(err):
 		return fmt.Errorf("a kernel module of nf_tables may be missing; `minato doctor` on this machine names it: %w", err)
 	}
 	return err
