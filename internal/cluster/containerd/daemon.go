@@ -179,11 +179,16 @@ func (f files) ping(ctx context.Context) error {
 	if _, err := os.Stat(f.socket); err != nil {
 		return err
 	}
-	runtime, err := criclient.NewRemoteRuntimeService(ctx, "unix://"+f.socket, callTimeout, nil, false)
+	runtime, err := f.connect(ctx, callTimeout)
 	if err != nil {
 		return err
 	}
 	return runtime.Close(ctx)
+}
+
+// connect connects to the CRI's service for pods. timeout limits each call.
+func (f files) connect(ctx context.Context, timeout time.Duration) (internalapi.RuntimeService, error) {
+	return criclient.NewRemoteRuntimeService(ctx, "unix://"+f.socket, timeout, nil, false)
 }
 
 // tail returns the last lines of a file, or the error if it cannot be read.
@@ -227,12 +232,11 @@ type Images = internalapi.ImageManagerService
 // CRI connects to containerd. The connections survive a restart of containerd. The caller must close them. A pull
 // returns when the image is on the disk.
 func (d *Daemon) CRI(ctx context.Context) (internalapi.RuntimeService, internalapi.ImageManagerService, error) {
-	endpoint := "unix://" + d.files.socket
-	runtime, err := criclient.NewRemoteRuntimeService(ctx, endpoint, callTimeout, nil, false)
+	runtime, err := d.files.connect(ctx, callTimeout)
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to containerd: %w", err)
 	}
-	images, err := criclient.NewRemoteImageService(ctx, endpoint, callTimeout, nil, false)
+	images, err := criclient.NewRemoteImageService(ctx, "unix://"+d.files.socket, callTimeout, nil, false)
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("connect to containerd: %w", err), runtime.Close(ctx))
 	}

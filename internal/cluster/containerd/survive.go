@@ -11,7 +11,6 @@ import (
 	"time"
 
 	internalapi "k8s.io/cri-api/pkg/apis"
-	criclient "k8s.io/cri-client/pkg"
 )
 
 // oomScore is the oom_score_adj of Kubernetes' kubelet and runtime: the kernel kills every pod before them.
@@ -66,5 +65,5 @@ func Revive(ctx context.Context, cfg Config) error {
 
 // Connect connects to the running containerd in order to stop pods. The caller must close the connection.
 func Connect(ctx context.Context, cfg Config) (internalapi.RuntimeService, error) {
-	return criclient.NewRemoteRuntimeService(ctx, "unix://"+cfg.Socket(), 20*time.Second, nil, false)
+	return cfg.files().connect(ctx, 20*time.Second)
 }
