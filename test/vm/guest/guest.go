@@ -165,6 +165,7 @@ func (g *Guest) start(t *testing.T, argv ...string) *process {
 	defer console.Close()
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = console, console
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a test that is killed runs no cleanup
 	if err := netnstest.Start(g.LAN, cmd); err != nil {
 		t.Fatal(err)
 	}
