@@ -164,7 +164,7 @@ func TestHomeServer(t *testing.T) {
 func servesTheLAN(t *testing.T, m machine) {
 	t.Helper()
 	servesPods(t, m)
-	m.awaitPage(t, "hello", "192.168.3.100", "192.168.3.101", guest.Addr+":30080", guest.Addr)
+	m.awaitPage(t, "hello", "192.168.3.100", "192.168.3.120", guest.Addr+":30080", guest.Addr)
 }
 
 func startAfterDockerWithoutIPv6(t *testing.T, m machine) {

@@ -8,6 +8,17 @@ import (
 	"minato/test/vm/guest"
 )
 
+// patientFirewallCmd is firewall-cmd for an emulator, where a reload can outlast the 25 s that D-Bus waits for a reply.
+// firewalld answers the next call when the reload has ended, and its state tells whether that has failed.
+const patientFirewallCmd = `#!/bin/sh
+[ "$1" = --reload ] || exec /usr/bin/firewall-cmd "$@"
+for call in --reload $(yes -- --state | head -n 20); do
+  out=$(/usr/bin/firewall-cmd $call 2>&1) && exit
+  case $out in *'Did not receive a reply'*) ;; *) break;; esac
+done
+echo "$out"; exit 1
+`
+
 // neighbours returns steps that start and reload other programs which manage the network. serves waits until the
 // cluster does its job. host says that the machine is the node, so that its firewall closes the Ingress ports too.
 func neighbours(host bool, serves func(*testing.T, machine)) []step {
@@ -20,6 +31,7 @@ func neighbours(host bool, serves func(*testing.T, machine)) []step {
 	}
 	return []step{
 		{"firewalld", func(t *testing.T, m machine) {
+			m.Run(t, "sudo install /dev/stdin /usr/local/bin/firewall-cmd <<'END'\n"+patientFirewallCmd+"END")
 			m.Run(t, "sudo systemctl start firewalld")
 			m.Await(t, "sudo firewall-cmd --state")
 			if host {
