@@ -21,6 +21,7 @@ contents:
   - {src: "${PROGRAM}", dst: /usr/bin/minato, expand: true, file_info: {mode: 0755}}
   - {src: minato, dst: /usr/bin/kubectl-minato, type: symlink}
   - {src: minato, dst: /usr/bin/kubectl_complete-minato, type: symlink}
+  - {src: clusters, dst: /usr/libexec/minato/clusters, file_info: {mode: 0755}}
   - {src: minato.service, dst: /usr/lib/systemd/system/minato.service, file_info: {mode: 0644}}
   - {src: ../../LICENSE, dst: /usr/share/doc/minato/copyright, file_info: {mode: 0644}}
 scripts:

@@ -8,5 +8,5 @@ func ShutdownUnit(i Instance) string { return "minato-pods-" + i.Name + ".servic
 // Scope is the systemd scope of a process in the background. During a replacement, the instance has two of them.
 func Scope(i Instance, pid int) string { return fmt.Sprintf("minato-%s-%d.scope", i.Name, pid) }
 
-// ProgramLink points to the program that ShutdownUnit runs. deploy/package/prerm and scripts/install read it too.
+// ProgramLink points to the program that ShutdownUnit runs. deploy/package/clusters reads it too.
 func ProgramLink(i Instance) string { return i.inRun("minato") }
