@@ -5,6 +5,8 @@ package kubelet
 import (
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -97,6 +99,21 @@ func TestSecretsAreInMemoryAndComeBackAfterAReboot(t *testing.T) {
 		config, _ := b.runtime.Container("a")
 		b.wantFile(config.Mounts[0].HostPath, "open")
 		b.unmountAll(volumes)
+	})
+}
+
+func TestSecretsAreNotSwappedOutIfTheKernelCanPreventIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, volumes := secretBench(t, v1.RestartPolicyAlways)
+		control := t.TempDir()
+		want := syscall.Mount("tmpfs", control, "tmpfs", 0, "noswap") == nil
+		if want {
+			defer syscall.Unmount(control, 0)
+		}
+		found, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(filepath.Join(volumes, "secret")))
+		if err != nil || len(found) != 1 || strings.Contains(found[0].VFSOptions, "noswap") != want {
+			t.Errorf("the kernel takes noswap: %v; the mounts of the Secret: %+v, %v", want, found, err)
+		}
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -80,12 +81,22 @@ func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 // mountTmpfs mounts a tmpfs that is never swapped out, if the kernel has that option (Linux 6.4).
 func mountTmpfs(dir string, mode fs.FileMode, size int64) error {
 	options := fmt.Sprintf("mode=%#o,size=%d", uint32(mode), size)
-	err := unix.Mount("tmpfs", dir, "tmpfs", 0, options+",noswap")
-	if errors.Is(err, unix.EINVAL) {
-		err = unix.Mount("tmpfs", dir, "tmpfs", 0, options)
+	if hasNoSwap() {
+		options += ",noswap"
 	}
-	return os.NewSyscallError("mount tmpfs", err)
+	return os.NewSyscallError("mount tmpfs", unix.Mount("tmpfs", dir, "tmpfs", 0, options))
 }
+
+// hasNoSwap reports whether we may use that option of tmpfs. It asks without a mount, because the kernel prints each
+// option of a mount that it refuses on the console.
+var hasNoSwap = sync.OnceValue(func() bool {
+	tmpfs, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(tmpfs)
+	return unix.FsconfigSetFlag(tmpfs, "noswap") == nil
+})
 
 // memoryLimit returns the smallest of three limits: the volume's own, the memory limit of the pod, and the memory of
 // the node (calculateEmptyDirMemorySize of pkg/volume/emptydir).
