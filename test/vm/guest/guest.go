@@ -30,8 +30,8 @@ const (
 	mac        = "52:54:00:00:00:33"
 )
 
-// Patience limits every command and every wait. It only ends what would never end.
-const Patience = 10 * time.Minute
+// Patience limits every wait, and the silence of a command. It only ends what would never end.
+const Patience = 20 * time.Minute
 
 var hold = flag.Bool("hold", false, "keep a guest whose test has failed, until it is powered off")
 

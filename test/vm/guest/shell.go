@@ -62,7 +62,8 @@ func (g *Guest) Try(script string) (string, error) {
 	if login == nil {
 		return "", errors.New("not logged in")
 	}
-	defer time.AfterFunc(Patience, func() { login.Close() }).Stop()
+	out := &output{silence: time.AfterFunc(Patience, func() { login.Close() })}
+	defer out.silence.Stop()
 	session, err := login.NewSession()
 	if err != nil {
 		return "", err
@@ -70,11 +71,26 @@ func (g *Guest) Try(script string) (string, error) {
 	defer session.Close()
 	session.Stdin = strings.NewReader(`kubectl() { minato kubectl "$@"; }; k() { kubectl "$@"; }; {` + "\n" + script +
 		"\n} </dev/null")
-	out, err := session.Output("exec bash -e 2>&1")
-	if err != nil {
-		err = fmt.Errorf("%s: %w\n%s", script, err, out)
+	session.Stdout = out
+	if err = session.Run("exec bash -e 2>&1"); err != nil {
+		if !out.silence.Stop() {
+			err = fmt.Errorf("no output for %v", Patience)
+		}
+		err = fmt.Errorf("%s: %w\n%s", script, err, out.text)
 	}
-	return string(out), err
+	return string(out.text), err
+}
+
+// output collects what a script prints. A script that prints makes progress, so it gets more time.
+type output struct {
+	text    []byte
+	silence *time.Timer
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	o.silence.Reset(Patience)
+	o.text = append(o.text, p...)
+	return len(p), nil
 }
 
 // Run runs a script once. It must succeed, and its output must match all patterns.
