@@ -105,6 +105,24 @@ func TestHome(t *testing.T) {
 	})
 }
 
+func TestAHostNetworkPodOfAHostNodeHasTheNameAndThePortsOfTheMachine(t *testing.T) {
+	t.Parallel()
+	name, err := os.Hostname()
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := startHome(t, []string{"busybox"}, nil)
+	h.w.Kubectl(t, "run", "web", "--image=busybox", `--overrides={"spec":{"hostNetwork":true}}`, "--", "sh", "-c",
+		"hostname >/tmp/index.html; exec httpd -f -p 8080 -h /tmp")
+	world.Eventually(t, podTime, func() error {
+		if r := h.onLaptop("http://" + homeMachine + ":8080")(); r.Stdout != name+"\n" {
+			return fmt.Errorf("the pod answers %q, %v; want %q", r.Stdout, r.Err, name)
+		}
+		return nil
+	})
+	h.w.Kubectl(t, "wait", "pod/web", "--for=jsonpath={.status.podIP}="+homeMachine, "--timeout="+podTime.String())
+}
+
 func TestAHostNodeFollowsTheMachineToAnotherAddress(t *testing.T) {
 	t.Parallel()
 	h := startHome(t, []string{}, nil)

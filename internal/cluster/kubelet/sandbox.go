@@ -29,8 +29,7 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 	if err != nil {
 		return nil, fmt.Errorf("configure the DNS of the pod: %w", err)
 	}
-	host, domain := hostname(pod, g.domain)
-	uts, err := kubeletutil.GetNodenameForKernel(host, domain, pod.Spec.SetHostnameAsFQDN)
+	uts, err := g.kernelHostname(pod)
 	if err != nil {
 		return nil, err
 	}
@@ -54,11 +53,8 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 	config.Annotations[cni.AnnotationNode] = g.runtime.node // last: a pod must not choose another node's network
 	delete(config.Annotations, cni.AnnotationHostNetwork)
 	config.PortMappings = portMappings(pod)
-	if pod.Spec.HostNetwork {
-		config.Hostname = g.runtime.node
-		if !g.nodeIsHost {
-			config.Annotations[cni.AnnotationHostNetwork] = "true"
-		}
+	if pod.Spec.HostNetwork && !g.nodeIsHost {
+		config.Annotations[cni.AnnotationHostNetwork] = "true"
 	}
 	if sc := pod.Spec.SecurityContext; sc != nil {
 		for _, sysctl := range sc.Sysctls {
@@ -66,6 +62,19 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 		}
 	}
 	return config, nil
+}
+
+// kernelHostname returns the hostname that the runtime sets in a sandbox. A pod in the machine's own network shares its
+// UTS namespace too, so the runtime refuses to set one.
+func (g *podConfigs) kernelHostname(pod *v1.Pod) (string, error) {
+	switch {
+	case pod.Spec.HostNetwork && g.nodeIsHost:
+		return "", nil
+	case pod.Spec.HostNetwork:
+		return g.runtime.node, nil
+	}
+	host, domain := hostname(pod, g.domain)
+	return kubeletutil.GetNodenameForKernel(host, domain, pod.Spec.SetHostnameAsFQDN)
 }
 
 // portMappings returns the hostPorts of a pod. With hostNetwork there are none to map, because the pod listens on the
