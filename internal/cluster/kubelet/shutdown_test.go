@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +61,9 @@ func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
 				}
 				if took := time.Since(start); took != c.want*time.Second || len(warnings) != c.warnings {
 					t.Errorf("took %v with the warnings %q, want %ds with %d", took, warnings, c.want, c.warnings)
+				}
+				if c.limit == 3 && !slices.Equal(warnings, []string{"the preStop hook of container a did not end within 3s"}) {
+					t.Errorf("the warnings %q do not name the limit", warnings)
 				}
 			})
 		})
