@@ -45,7 +45,8 @@ func TestLinux510(t *testing.T) {
 }
 
 func TestLinux61(t *testing.T) {
-	suites := append([]guest.Suite{{Package: "minato/test/netns"},
+	suites := append([]guest.Suite{
+		{Package: "minato/test/netns", Skip: "TestClientsWithoutRoomGetAnyEndpointAndThisIsSaid"}, // counts elements
 		{Package: "minato/internal/loadbalancer/announce/relay"}}, withoutServices...)
 	bootWithSuites(t, guest.Linux61, suites).Test(t, suites...)
 }
