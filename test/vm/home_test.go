@@ -32,6 +32,11 @@ func TestHome(t *testing.T) {
 		step{"stop and update", stopAndUpdate},
 		step{"reboot with a pod that ignores TERM", rebootWithStubbornPod},
 		step{"power cut", cutPower},
+		step{"down with a process that hangs", func(t *testing.T, m machine) {
+			staysDown(t, m)
+			m.Run(t, "sudo systemctl start minato")
+			servesNginx(t, m)
+		}},
 		step{"removal", remove})
 }
 
@@ -137,6 +142,14 @@ func cutPower(t *testing.T, m machine) {
 	m.PowerOn(t)
 	servesNginx(t, m)
 	m.Run(t, "k get configmap last -o jsonpath={.data.word}", "^acknowledged$")
+}
+
+// staysDown checks that systemd does not start the cluster again after `minato down` has had to kill its process.
+func staysDown(t *testing.T, m machine) {
+	m.unchanged(t, "sudo journalctl --boot --unit=minato | grep -c 'Started minato'", func() {
+		m.Run(t, "sudo kill -STOP $(systemctl show -P MainPID minato); sudo minato down --grace 0")
+		m.Await(t, "systemctl show -P ActiveState minato", "^(inactive|failed)\n$") // it is activating before a restart
+	})
 }
 
 func remove(t *testing.T, m machine) {

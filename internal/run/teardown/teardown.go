@@ -24,6 +24,7 @@ import (
 	"minato/internal/run/instance"
 	"minato/internal/run/progress"
 	"minato/internal/sys/controlsocket"
+	"minato/internal/sys/systemd"
 )
 
 // stopPatience is how long a process may take to end after it was asked to.
@@ -152,6 +153,11 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Progre
 				return err
 			}
 			if time.Now().After(deadline) {
+				if systemd.Available() {
+					if err := systemd.PreventRestart(ctx, pid); err != nil {
+						p.Say("  warning: systemd may start the cluster again: %v", err)
+					}
+				}
 				if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 					return fmt.Errorf("kill process %d: %w", pid, err)
 				}

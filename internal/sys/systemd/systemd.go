@@ -101,6 +101,25 @@ func Stop(ctx context.Context, name string) error {
 	})
 }
 
+// PreventRestart makes systemd expect the end of a process that is the main process of a service. Otherwise it would
+// take a kill for a failure, and start the service again. It does not wait.
+func PreventRestart(ctx context.Context, pid int) error {
+	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+		name, err := conn.GetUnitNameByPID(ctx, uint32(pid))
+		if err != nil || !strings.HasSuffix(name, ".service") {
+			return nil // an error means that the process has ended
+		}
+		main, err := conn.GetServicePropertyContext(ctx, name, "MainPID")
+		if err == nil && main.Value.Value() == uint32(pid) {
+			_, err = conn.StopUnitContext(ctx, name, jobMode, nil)
+		}
+		if err != nil {
+			return fmt.Errorf("stop %s: %w", name, err)
+		}
+		return nil
+	})
+}
+
 // jobMode lets a job run at once. Otherwise it could wait for the caller's own unit, which waits for the caller.
 const jobMode = "ignore-dependencies"
 
