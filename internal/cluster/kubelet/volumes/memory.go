@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"sync"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -89,14 +88,14 @@ func mountTmpfs(dir string, mode fs.FileMode, size int64) error {
 
 // hasNoSwap reports whether we may use that option of tmpfs. It asks without a mount, because the kernel prints each
 // option of a mount that it refuses on the console.
-var hasNoSwap = sync.OnceValue(func() bool {
+func hasNoSwap() bool {
 	tmpfs, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return false
 	}
 	defer unix.Close(tmpfs)
 	return unix.FsconfigSetFlag(tmpfs, "noswap") == nil
-})
+}
 
 // memoryLimit returns the smallest of three limits: the volume's own, the memory limit of the pod, and the memory of
 // the node (calculateEmptyDirMemorySize of pkg/volume/emptydir).
