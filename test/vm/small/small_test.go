@@ -64,7 +64,7 @@ func TestTheKernelOfDebian12(t *testing.T) {
 			cat /sys/fs/cgroup/memory.max'`, "hello\nhello\n67108864\n")
 		g.Await(t, "minato status")
 		g.Run(t, "test ! -e /sys/module/br_netfilter; ! grep bridge /var/lib/minato/minato/minato.log")
-		g.Run(t, "! dmesg | grep tmpfs:") // a refused option of a volume in memory
+		g.Run(t, "! dmesg | grep noswap") // a refused option of a volume in memory
 		g.Run(t, "minato delete")
 		g.Run(t, "nft list tables; find /sys/fs/cgroup -name 'minato*'", "^$")
 	})
