@@ -13,16 +13,23 @@ import (
 	"minato/internal/run/instance"
 )
 
-// Kill ends the instance's process as the kernel ends one without memory, and returns when it is gone. Pods go on.
-func (w *World) Kill(t testing.TB) {
+// Signal sends a signal to the instance's process, and returns the id of that process.
+func (w *World) Signal(t testing.TB, signal syscall.Signal) (pid int) {
 	t.Helper()
 	pid, err := w.instance(t).Holder()
 	if err == nil {
-		err = syscall.Kill(pid, syscall.SIGKILL)
+		err = syscall.Kill(pid, signal)
 	}
 	if err != nil {
-		t.Fatalf("kill the instance: %v", err)
+		t.Fatalf("send %v to the instance: %v", signal, err)
 	}
+	return pid
+}
+
+// Kill ends the instance's process as the kernel ends one without memory, and returns when it is gone. Pods go on.
+func (w *World) Kill(t testing.TB) {
+	t.Helper()
+	pid := w.Signal(t, syscall.SIGKILL)
 	Eventually(t, time.Minute, func() error {
 		if err := syscall.Kill(pid, 0); err != syscall.ESRCH {
 			return fmt.Errorf("process %d: %v", pid, err)
