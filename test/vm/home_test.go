@@ -97,6 +97,7 @@ func rebootCleanly(t *testing.T, m machine, kernelArgs ...string) {
 		t.Errorf("the shutdown waited for processes%.100s", left)
 	}
 	log := m.Run(t, "sudo journalctl --boot=-1 _PID=1", "minato")
+	t.Log(m.Run(t, "sudo journalctl --boot=-1 --output=cat --unit='minato-pods-*' --lines=20"))
 	for line := range strings.Lines(log) {
 		if strings.Contains(line, "timed out") {
 			t.Error(line)
@@ -147,7 +148,14 @@ func cutPower(t *testing.T, m machine) {
 // staysDown checks that systemd does not start the cluster again after `minato down` has had to kill its process.
 func staysDown(t *testing.T, m machine) {
 	m.unchanged(t, "sudo journalctl --boot --unit=minato | grep -c 'Started minato'", func() {
-		m.Run(t, "sudo kill -STOP $(systemctl show -P MainPID minato); sudo minato down --grace 0")
+		// SIGSTOP would not do, because systemd sends SIGCONT. As soon as SIGTERM is pending, the process could end with
+		// an error, so systemd must expect its end by then.
+		m.Run(t, `pid=$(systemctl show -P MainPID minato) frozen=/sys/fs/cgroup/system.slice/minato.service/frozen
+			sudo sh -ec "mkdir $frozen; echo $pid >$frozen/cgroup.procs; echo 1 >$frozen/cgroup.freeze"
+			until grep -q 'frozen 1' $frozen/cgroup.events; do sleep 1; done
+			sudo minato down --grace 0 &
+			while grep -q '^ShdPnd:.*0...$' /proc/$pid/status; do sleep 1; done
+			systemctl show -p ActiveState minato; wait $!`, "ActiveState=(deactivating|inactive|failed)")
 		m.Await(t, "systemctl show -P ActiveState minato", "^(inactive|failed)\n$") // it is activating before a restart
 	})
 }
@@ -167,6 +175,11 @@ func TestHomeServer(t *testing.T) {
 		m.Run(t, loadImages)
 		m.create(t, "site.yaml")
 		servesTheLAN(t, m)
+	}}, {"hostNetwork", func(t *testing.T, m machine) {
+		m.Run(t, `k run own --image=busybox --overrides='{"spec":{"hostNetwork":true}}' -- `+
+			`sh -c 'hostname >/tmp/index.html; exec httpd -f -p 8081 -h /tmp'`)
+		m.awaitPage(t, "box\n", guest.Addr+":8081")
+		m.Run(t, "k delete pod own --grace-period=1")
 	}}}, neighbours(true, servesTheLAN)...)
 	onEach(t, amd64, []string{"busybox"}, append(steps,
 		step{"Docker first, and no IPv6", startAfterDockerWithoutIPv6},

@@ -53,7 +53,11 @@ func TestDownLetsPodsSaveTheirData(t *testing.T) {
 	down := []string{s.w.Minato, "down", "--name", s.w.Name}
 	wantText(t, signalled(t, s.w, down, "waiting for 2 pods: default/saver, default/server", syscall.SIGINT),
 		"exit status 130")
-	wantText(t, s.verb(t, "down", "--grace", "1s"), "stopping 2 pods, with up to 1s of grace")
+	out := s.verb(t, "down", "--grace", "1s")
+	wantText(t, out, "stopping 2 pods, with up to 1s of grace", "did not end within 1s")
+	if strings.Contains(out, ".go:") {
+		t.Errorf("down prints the log of a library:\n%s", out)
+	}
 }
 
 // savingPods are the pods of testdata/shutdown.yaml, with the folder that they write to.

@@ -179,16 +179,16 @@ func (f files) ping(ctx context.Context) error {
 	if _, err := os.Stat(f.socket); err != nil {
 		return err
 	}
-	runtime, err := f.connect(ctx, callTimeout)
+	runtime, err := f.connect(ctx)
 	if err != nil {
 		return err
 	}
 	return runtime.Close(ctx)
 }
 
-// connect connects to the CRI's service for pods. timeout limits each call.
-func (f files) connect(ctx context.Context, timeout time.Duration) (internalapi.RuntimeService, error) {
-	return criclient.NewRemoteRuntimeService(ctx, "unix://"+f.socket, timeout, nil, false)
+// connect connects to the CRI's service for pods.
+func (f files) connect(ctx context.Context) (internalapi.RuntimeService, error) {
+	return criclient.NewRemoteRuntimeService(ctx, "unix://"+f.socket, callTimeout, nil, false)
 }
 
 // tail returns the last lines of a file, or the error if it cannot be read.
@@ -232,7 +232,7 @@ type Images = internalapi.ImageManagerService
 // CRI connects to containerd. The connections survive a restart of containerd. The caller must close them. A pull
 // returns when the image is on the disk.
 func (d *Daemon) CRI(ctx context.Context) (internalapi.RuntimeService, internalapi.ImageManagerService, error) {
-	runtime, err := d.files.connect(ctx, callTimeout)
+	runtime, err := d.files.connect(ctx)
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to containerd: %w", err)
 	}

@@ -82,7 +82,7 @@ func (c Config) stop(ctx context.Context) error {
 
 // removePods stops and removes all sandboxes through the CRI, so that CNI detaches them.
 func removePods(ctx context.Context, cfg Config) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(Quiet(ctx), time.Minute)
 	defer cancel()
 	runtime, err := Connect(ctx, cfg)
 	if err != nil {

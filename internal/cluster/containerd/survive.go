@@ -11,6 +11,9 @@ import (
 	"time"
 
 	internalapi "k8s.io/cri-api/pkg/apis"
+	"k8s.io/klog/v2"
+
+	"minato/internal/sys/busy"
 )
 
 // oomScore is the oom_score_adj of Kubernetes' kubelet and runtime: the kernel kills every pod before them.
@@ -63,7 +66,21 @@ func Revive(ctx context.Context, cfg Config) error {
 	return f.ready(ctx, pid, ended)
 }
 
+// connectTimeout is how long a containerd that hangs delays Connect.
+const connectTimeout = 20 * time.Second
+
 // Connect connects to the running containerd in order to stop pods. The caller must close the connection.
 func Connect(ctx context.Context, cfg Config) (internalapi.RuntimeService, error) {
-	return cfg.files().connect(ctx, 20*time.Second)
+	f := cfg.files()
+	ctx, cancel := busy.WithTimeout(ctx, connectTimeout, f.running())
+	defer cancel()
+	runtime, err := f.connect(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) { // gRPC only reports a cancellation
+		err = fmt.Errorf("no answer for %v", connectTimeout)
+	}
+	return runtime, err
 }
+
+// Quiet returns a context in which the CRI client only returns its errors. Otherwise it also logs them, which in a
+// command means to the user's terminal.
+func Quiet(ctx context.Context) context.Context { return klog.NewContext(ctx, klog.Logger{}) }

@@ -21,7 +21,6 @@ import (
 	"k8s.io/client-go/tools/record"
 	internalapi "k8s.io/cri-api/pkg/apis"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
-	"k8s.io/klog/v2"
 
 	"minato/internal/cluster/kubelet/probe"
 	"minato/internal/cluster/kubelet/volumes"
@@ -131,7 +130,6 @@ func (s Shutdown) Pods(ctx context.Context) ([]RunningPod, error) {
 
 // Stop stops the containers of the pod as its deletion would. The sandbox and the volumes stay.
 func (p RunningPod) Stop(ctx context.Context) error {
-	ctx = klog.NewContext(ctx, klog.Logger{}) // the CRI client would also log its errors to the user's terminal
 	status, err := p.stopper.runtime.observe(ctx, identify(p.pod))
 	if err != nil {
 		return err

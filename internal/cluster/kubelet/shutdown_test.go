@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,18 +16,19 @@ import (
 )
 
 func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
+	const late = "the preStop hook of container a did not end within "
 	for name, c := range map[string]struct {
 		needs, want      time.Duration // in seconds; the hook takes 5, and the grace period is 50
 		limit            float64       // in seconds
 		unsaved, adopted bool
-		warnings         int
+		warning          string // the start of the only one
 	}{
 		"the pod ends by itself":      {needs: 4, limit: 999, want: 9},
 		"the pod ignores the signal":  {needs: 999, limit: 999, want: 50},
 		"the limit is shorter":        {needs: 999, limit: 10, want: 10},
-		"the limit ends the hook":     {needs: 999, limit: 3, want: 5, warnings: 1},
-		"a limit below one second":    {needs: 999, limit: 0.5, want: 3, warnings: 1},
-		"an older minato ran the pod": {needs: 999, limit: 999, want: 30, unsaved: true, warnings: 1},
+		"the limit ends the hook":     {needs: 999, limit: 3, want: 5, warning: late + "3s"},
+		"a limit below one second":    {needs: 999, limit: 0.5, want: 3, warning: late + "1s"},
+		"an older minato ran the pod": {needs: 999, limit: 999, want: 30, unsaved: true, warning: "using the default"},
 		"such a pod was adopted":      {needs: 999, limit: 999, want: 50, unsaved: true, adopted: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -59,11 +61,15 @@ func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
 				if err := pods[0].Stop(t.Context()); err != nil || b.runtime.Runs("a") {
 					t.Fatalf("the container has not stopped: %v", err)
 				}
-				if took := time.Since(start); took != c.want*time.Second || len(warnings) != c.warnings {
-					t.Errorf("took %v with the warnings %q, want %ds with %d", took, warnings, c.want, c.warnings)
+				if took := time.Since(start); took != c.want*time.Second {
+					t.Errorf("took %v, want %ds", took, c.want)
 				}
-				if c.limit == 3 && !slices.Equal(warnings, []string{"the preStop hook of container a did not end within 3s"}) {
-					t.Errorf("the warnings %q do not name the limit", warnings)
+				var want []string
+				if c.warning != "" {
+					want = []string{c.warning}
+				}
+				if !slices.EqualFunc(warnings, want, strings.HasPrefix) {
+					t.Errorf("got the warnings %q, want %q", warnings, want)
 				}
 			})
 		})

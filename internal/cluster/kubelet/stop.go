@@ -87,7 +87,7 @@ func (s *containerStopper) stop(ctx context.Context, pod *v1.Pod, a killAction, 
 		if failure := s.hooks.run(hooking, pod, a.container, a.id.ID, ips, a.container.Lifecycle.PreStop); failure != "" &&
 			ctx.Err() == nil {
 			s.recorder.container(pod, a.container, v1.EventTypeWarning, events.FailedPreStopHook, "PreStopHook failed")
-			if hooking.Err() != nil { // the hook's own error does not name this limit
+			if time.Since(start) >= left { // the hook's own error does not name this limit
 				failure = "the preStop hook of container " + a.container.Name + " did not end within " + left.String()
 			}
 			if s.hookFailed != nil {

@@ -42,7 +42,7 @@ func Down(ctx context.Context, inst instance.Instance, grace time.Duration, out 
 // DownFromInside is Down for the process that runs the instance. It calls end when the instance has to end and release
 // its lock.
 func DownFromInside(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer, end func()) error {
-	p := progress.To(out)
+	ctx, p := containerd.Quiet(ctx), progress.To(out)
 	graceful := grace > 0 && len(containerd.Processes(containerdConfig(inst))) > 0
 	if graceful {
 		// The process serves DNS and the API while the pods stop. If it cannot hold its kubelets, because it is starting,
@@ -144,7 +144,7 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Progre
 		return nil, pidErr
 	}
 	err = p.Step(fmt.Sprintf("process %d to end", pid), func() error {
-		if err := unix.Kill(pid, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
+		if err := terminate(ctx, pid, p); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("stop process %d: %w", pid, err)
 		}
 		deadline := time.Now().Add(stopPatience)
@@ -153,11 +153,6 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Progre
 				return err
 			}
 			if time.Now().After(deadline) {
-				if systemd.Available() {
-					if err := systemd.PreventRestart(ctx, pid); err != nil {
-						p.Say("  warning: systemd may start the cluster again: %v", err)
-					}
-				}
 				if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 					return fmt.Errorf("kill process %d: %w", pid, err)
 				}
@@ -171,6 +166,19 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Progre
 		}
 	})
 	return unlock, err
+}
+
+// terminate sends SIGTERM, through systemd if that runs the process. Otherwise systemd would start the cluster again
+// after an error or a kill. It sends only one signal, because a second one ends minato without its cleanup.
+func terminate(ctx context.Context, pid int, p *progress.Progress) error {
+	if systemd.Available() {
+		if stopping, err := systemd.StopServiceOf(ctx, pid); stopping {
+			return nil
+		} else if err != nil {
+			p.Say("  warning: systemd may start the cluster again: %v", err)
+		}
+	}
+	return unix.Kill(pid, unix.SIGTERM)
 }
 
 func containerdConfig(inst instance.Instance) containerd.Config {

@@ -101,23 +101,26 @@ func Stop(ctx context.Context, name string) error {
 	})
 }
 
-// PreventRestart makes systemd expect the end of a process that is the main process of a service. Otherwise it would
-// take a kill for a failure, and start the service again. It does not wait.
-func PreventRestart(ctx context.Context, pid int) error {
-	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+// StopServiceOf begins to stop the active service whose main process is pid, and reports whether such a service exists.
+// systemd then signals the process, and does not start it again, however it ends.
+func StopServiceOf(ctx context.Context, pid int) (stopping bool, err error) {
+	err = connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		name, err := conn.GetUnitNameByPID(ctx, uint32(pid))
-		if err != nil || !strings.HasSuffix(name, ".service") {
-			return nil // an error means that the process has ended
+		if err != nil {
+			return nil // the process has ended
 		}
-		main, err := conn.GetServicePropertyContext(ctx, name, "MainPID")
-		if err == nil && main.Value.Value() == uint32(pid) {
+		unit, err := conn.GetAllPropertiesContext(ctx, name)
+		// A service that is stopping already may be waiting for the caller, as its ExecStop.
+		if err == nil && unit["MainPID"] == uint32(pid) && unit["ActiveState"] == "active" {
 			_, err = conn.StopUnitContext(ctx, name, jobMode, nil)
+			stopping = err == nil
 		}
 		if err != nil {
 			return fmt.Errorf("stop %s: %w", name, err)
 		}
 		return nil
 	})
+	return stopping, err
 }
 
 // jobMode lets a job run at once. Otherwise it could wait for the caller's own unit, which waits for the caller.
