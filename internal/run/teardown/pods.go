@@ -53,34 +53,44 @@ const (
 )
 
 func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progress.Progress) {
-	var running []string
-	var longest time.Duration
-	for _, pod := range pods {
-		running, longest = append(running, pod.Name), max(longest, pod.Grace)
-	}
-	slices.Sort(running)
+	slices.SortFunc(pods, func(a, b kubelet.RunningPod) int { return strings.Compare(a.Name, b.Name) })
 	p.Say("  stopping %s, with up to %v of grace (`minato down --grace` shortens it)", plural.Of(len(pods), "pod"),
-		longest)
-	start, stopped := time.Now(), make(chan string)
+		longestGrace(pods))
+	start, stopped := time.Now(), make(chan kubelet.RunningPod)
 	for _, pod := range pods {
 		go func() { // the loop below waits for it
 			if err := pod.Stop(ctx); err != nil && ctx.Err() == nil {
 				p.Say("  warning: pod %s: %v", pod.Name, err)
 			}
-			stopped <- pod.Name
+			stopped <- pod
 		}()
 	}
-	for report := time.Tick(reportInterval); len(running) > 0; {
+	for report := time.Tick(reportInterval); len(pods) > 0; {
 		select {
-		case name := <-stopped:
-			i := slices.Index(running, name)
-			running = slices.Delete(running, i, i+1)
+		case pod := <-stopped:
+			i := slices.Index(pods, pod)
+			pods = slices.Delete(pods, i, i+1)
 		case <-report:
-			p.Say("  waiting for %s: %s ...", plural.Of(len(running), "pod"),
-				strings.Join(running[:min(len(running), reportedPods)], ", "))
+			p.Say("  %s ...", describeWait(pods, time.Since(start)))
 		}
 	}
 	if ctx.Err() == nil {
 		p.Done("pods", start)
 	}
+}
+
+func describeWait(pods []kubelet.RunningPod, waited time.Duration) string {
+	var names []string
+	for _, pod := range pods[:min(len(pods), reportedPods)] {
+		names = append(names, pod.Name)
+	}
+	return fmt.Sprintf("waiting for %s: %s (%v of grace left)", plural.Of(len(pods), "pod"), strings.Join(names, ", "),
+		max(0, longestGrace(pods)-waited).Round(time.Second))
+}
+
+func longestGrace(pods []kubelet.RunningPod) (longest time.Duration) {
+	for _, pod := range pods {
+		longest = max(longest, pod.Grace)
+	}
+	return longest
 }
