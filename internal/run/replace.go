@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"minato/internal/cluster/nodes"
 	"minato/internal/run/instance"
 	"minato/internal/run/teardown"
+	"minato/internal/sys/busy"
 	"minato/internal/sys/handover"
 )
 
@@ -49,13 +51,14 @@ func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err err
 // succeed lets the replaced process end, once everything that it served is served here. A node that learns nothing new
 // does not count.
 func (u *up) succeed() error {
-	late := time.After(waitLimit)
+	late, cancel := busy.WithTimeout(context.Background(), waitLimit, os.Getpid())
+	defer cancel()
 	for _, n := range u.fleet.Nodes {
 		for !n.View.Frozen() && !n.Services.Settled() {
 			select {
 			case <-u.Context().Done():
 				return context.Cause(u.Context())
-			case <-late:
+			case <-late.Done():
 				return fmt.Errorf("gave up waiting for the Ingress proxy of node %s after %v; see %s", n.Name, waitLimit,
 					u.inst.LogFile())
 			case <-time.After(10 * time.Millisecond):
