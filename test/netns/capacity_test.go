@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"minato/internal/dataplane/nftables/kernel"
+	"minato/internal/dataplane/nftables/rules"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
 )
@@ -39,6 +40,22 @@ func (r *records) count(what string) int {
 type noCount struct{ *nfnl.Conn }
 
 func (noCount) Count(nfnl.Family, string, string) (int, bool, error) { return 0, false, nil }
+
+// countsElements reports whether the real kernel counts the elements of a set. That of Debian 12 does not.
+func (w *world) countsElements() bool {
+	w.t.Helper()
+	conn, err := nfnl.Open(w.node)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer conn.Close()
+	_, counts, err := conn.Count(nfnl.IPv4, kernel.DefaultTable, rules.SetAff)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Logf("the kernel counts elements: %t", counts)
+	return counts
+}
 
 // running has the world's applier be one for this many clients, which runs until the test ends.
 func (w *world) running(clients int, counts bool) (log *records) {
@@ -111,11 +128,16 @@ func TestClientsWithoutRoomGetAnyEndpointAndThisIsSaid(t *testing.T) {
 	w.apply(w.service("web", 1, sticky(time.Hour), threePods...))
 	some := func(from, to int) visitors { return visitors{w, v.addrs[from:to]} }
 
+	counts := w.countsElements() // otherwise TestAKernelThatDoesNotCountSaysThatThereIsNoRoom checks the warning
 	some(0, room-1).visit(at)
-	w.problem("9 of at most 10 clients of IPv4")
+	if counts {
+		w.problem("9 of at most 10 clients of IPv4")
+	}
 	known := some(0, room)
 	first := known.visit(at)
-	w.problem("no room for more than 10 clients of IPv4, and further ones get any endpoint")
+	if counts {
+		w.problem("no room for more than 10 clients of IPv4, and further ones get any endpoint")
+	}
 
 	const visits = 20
 	seen := map[string]bool{}
@@ -137,18 +159,22 @@ func TestClientsWithoutRoomGetAnyEndpointAndThisIsSaid(t *testing.T) {
 	}
 	known.expectSame(at, first)
 
+	metrics := map[string]float64{
+		"minato_affinity_clients_limit IPv4": room, "minato_affinity_forgone_total IPv4": further * visits,
+		"minato_affinity_clients_limit IPv6": room, "minato_affinity_forgone_total IPv6": 0,
+	}
+	var logged map[string]int
+	if counts {
+		metrics["minato_affinity_clients IPv4"], metrics["minato_affinity_clients IPv6"] = room, 0
+		logged = map[string]int{"9 of at most 10": 1, "no room for more": 1}
+	}
 	got := figures(t, w.dp)
-	for name, want := range map[string]float64{
-		"minato_affinity_clients IPv4": room, "minato_affinity_clients_limit IPv4": room,
-		"minato_affinity_forgone_total IPv4": further * visits,
-		"minato_affinity_clients IPv6":       0, "minato_affinity_clients_limit IPv6": room,
-		"minato_affinity_forgone_total IPv6": 0,
-	} {
+	for name, want := range metrics {
 		if got[name] != want {
 			t.Errorf("%s is %v, want %v", name, got[name], want)
 		}
 	}
-	for what, want := range map[string]int{"9 of at most 10": 1, "no room for more": 1} {
+	for what, want := range logged {
 		if n := log.count(what); n != want {
 			t.Errorf("%q is logged %d times, want %d", what, n, want)
 		}
