@@ -30,8 +30,12 @@ const (
 	mac        = "52:54:00:00:00:33"
 )
 
-// Patience limits every wait, and the silence of a command. It only ends what would never end.
-const Patience = 20 * time.Minute
+// These limits only end what would never end.
+const (
+	Patience     = 10 * time.Minute // for a wait
+	silenceLimit = 20 * time.Minute // for a command that prints nothing
+	commandLimit = 2 * time.Hour    // for any command
+)
 
 var hold = flag.Bool("hold", false, "keep a guest whose test has failed, until it is powered off")
 

@@ -62,7 +62,7 @@ func (g *Guest) Try(script string) (string, error) {
 	if login == nil {
 		return "", errors.New("not logged in")
 	}
-	out := &output{silence: time.AfterFunc(Patience, func() { login.Close() })}
+	out := &output{silence: time.AfterFunc(silenceLimit, func() { login.Close() }), start: time.Now()}
 	defer out.silence.Stop()
 	session, err := login.NewSession()
 	if err != nil {
@@ -74,7 +74,7 @@ func (g *Guest) Try(script string) (string, error) {
 	session.Stdout = out
 	if err = session.Run("exec bash -e 2>&1"); err != nil {
 		if !out.silence.Stop() {
-			err = fmt.Errorf("no output for %v", Patience)
+			err = fmt.Errorf("no output for %v, or no end after %v", silenceLimit, commandLimit)
 		}
 		err = fmt.Errorf("%s: %w\n%s", script, err, out.text)
 	}
@@ -85,10 +85,11 @@ func (g *Guest) Try(script string) (string, error) {
 type output struct {
 	text    []byte
 	silence *time.Timer
+	start   time.Time
 }
 
 func (o *output) Write(p []byte) (int, error) {
-	o.silence.Reset(Patience)
+	o.silence.Reset(min(silenceLimit, commandLimit-time.Since(o.start)))
 	o.text = append(o.text, p...)
 	return len(p), nil
 }
