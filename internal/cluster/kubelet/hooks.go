@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"time"
@@ -62,13 +63,13 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 	if err != nil {
 		return err
 	}
-	client := http.Client{Transport: &http.Transport{
+	client := http.Client{CheckRedirect: httpprobe.RedirectChecker(false), Transport: &http.Transport{
 		DialContext: r.dial, DisableKeepAlives: true,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // as upstream: a hook proves nothing about identity
 	}}
 	response, err := client.Do(request.WithContext(ctx))
 	if err == nil {
-		return response.Body.Close()
+		return awaitBody(response)
 	}
 	if !errors.Is(err, http.ErrSchemeMismatch) {
 		return err
@@ -82,5 +83,14 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 	}
 	r.recorder.Event(pod, v1.EventTypeWarning, "LifecycleHTTPFallback",
 		fmt.Sprintf("request to HTTPS lifecycle hook %s got HTTP response, retry with HTTP succeeded", request.URL.Host))
+	return awaitBody(response)
+}
+
+// awaitBody waits for the end of a short response, as upstream does: a handler may send its header before it works.
+func awaitBody(response *http.Response) error {
+	const limit = 10 << 10
+	if response.ContentLength <= limit {
+		_, _ = io.CopyN(io.Discard, response.Body, limit) // a response that breaks off is a success too
+	}
 	return response.Body.Close()
 }
