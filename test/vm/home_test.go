@@ -16,6 +16,7 @@ const upAtHome = "sudo minato up --detach --host --lb-range 192.168.3.100-192.16
 // TestHome follows docs/home.md, and the life of the machine after that.
 func TestHome(t *testing.T) {
 	onEach(t, all, []string{"nginx", "busybox"},
+		step{"a unit that keeps failing", stopFailingUnit},
 		step{"start", startAtHome},
 		step{"down", func(t *testing.T, m machine) {
 			m.create(t, "saver.yaml")
@@ -158,6 +159,21 @@ func staysDown(t *testing.T, m machine) {
 			systemctl show -p ActiveState minato; wait $!`, "ActiveState=(deactivating|inactive|failed)")
 		m.Await(t, "systemctl show -P ActiveState minato", "^(inactive|failed)\n$") // it is activating before a restart
 	})
+}
+
+// stopFailingUnit checks that the commands which stop the cluster also cancel the unit's next attempt to start it.
+func stopFailingUnit(t *testing.T, m machine) {
+	const dropIn = "/run/systemd/system/minato.service.d/fail.conf"
+	m.Run(t, `printf '[Service]\nUser=nobody\nRestartSec=1d\n' | sudo install -Dm644 /dev/stdin `+dropIn+
+		"; sudo systemctl daemon-reload")
+	for _, stop := range []string{"minato down", "minato delete", "dpkg --remove minato"} {
+		m.Run(t, "sudo systemctl start minato")
+		m.Await(t, "systemctl show -P SubState minato", "auto-restart")
+		m.Run(t, "sudo minato delete --name other; systemctl show -P SubState minato", "auto-restart")
+		m.Run(t, "sudo "+stop)
+		m.Await(t, "systemctl show -P ActiveState minato", "^(inactive|failed)\n$")
+	}
+	m.Run(t, "sudo rm "+dropIn+"; sudo dpkg --install /mnt/minato.deb")
 }
 
 func remove(t *testing.T, m machine) {

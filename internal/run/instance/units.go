@@ -2,6 +2,9 @@ package instance
 
 import "fmt"
 
+// BootUnit is the systemd service of deploy/package, which starts the instance DefaultName with the machine.
+const BootUnit = "minato.service"
+
 // ShutdownUnit is the systemd service that stops the instance when the machine shuts down.
 func ShutdownUnit(i Instance) string { return "minato-pods-" + i.Name + ".service" }
 

@@ -50,13 +50,15 @@ func DownFromInside(ctx context.Context, inst instance.Instance, grace time.Dura
 		if release, err := controlsocket.NewClient(inst.ControlSocket()).Hold(ctx, stopPatience); err == nil {
 			defer release()
 			_ = stopPods(ctx, inst, grace, p) // the second pass reports an error that lasts
+		} else if ctx.Err() == nil && !errors.Is(err, controlsocket.ErrNotRunning) {
+			p.Say("  warning: minato is too slow or too old to serve while the pods stop, so they stop without DNS and the API")
 		}
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	end()
-	unlock, err := StopProcess(ctx, inst, p)
+	unlock, err := stopWithoutRestart(ctx, inst, p)
 	if err != nil {
 		return err
 	}
@@ -85,7 +87,7 @@ func Delete(ctx context.Context, inst instance.Instance, out io.Writer) error {
 	if err != nil {
 		p.Say("continuing without the configuration: %v", err)
 	}
-	unlock, err := StopProcess(ctx, inst, p)
+	unlock, err := stopWithoutRestart(ctx, inst, p)
 	if err != nil {
 		return err
 	}
@@ -128,6 +130,19 @@ func removeIfEmpty(dir string) error {
 		return nil // EBUSY: the folder is a mount point, as with a disk of its own
 	}
 	return err
+}
+
+const restartWarning = "  warning: systemd may start the cluster again: %v"
+
+// stopWithoutRestart is StopProcess, and also stops a unit that is about to start the instance. Such a unit holds no
+// lock: it has failed and will try again, or it still waits for the network.
+func stopWithoutRestart(ctx context.Context, inst instance.Instance, p *progress.Progress) (unlock func(), err error) {
+	if unlock, err = StopProcess(ctx, inst, p); err == nil && inst.Name == instance.DefaultName && systemd.Available() {
+		if err := systemd.StopServiceWithArgs(ctx, instance.BootUnit, "up"); err != nil {
+			p.Say(restartWarning, err)
+		}
+	}
+	return unlock, err
 }
 
 // StopProcess ends the process that runs the instance, if there is one, and takes the instance's lock.
@@ -175,7 +190,7 @@ func terminate(ctx context.Context, pid int, p *progress.Progress) error {
 		if stopping, err := systemd.StopServiceOf(ctx, pid); stopping {
 			return nil
 		} else if err != nil {
-			p.Say("  warning: systemd may start the cluster again: %v", err)
+			p.Say(restartWarning, err)
 		}
 	}
 	return unix.Kill(pid, unix.SIGTERM)

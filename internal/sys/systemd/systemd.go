@@ -1,5 +1,5 @@
 // Package systemd creates transient units: a scope that outlives a login, and a service that runs a command at
-// shutdown. Neither of them survives a reboot.
+// shutdown. Neither of them survives a reboot. It also stops the service that runs minato.
 package systemd
 
 import (
@@ -101,7 +101,7 @@ func Stop(ctx context.Context, name string) error {
 	})
 }
 
-// StopServiceOf begins to stop the active service whose main process is pid, and reports whether such a service exists.
+// StopServiceOf begins to stop the service whose main process is pid, and reports whether such a service exists.
 // systemd then signals the process, and does not start it again, however it ends.
 func StopServiceOf(ctx context.Context, pid int) (stopping bool, err error) {
 	err = connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
@@ -109,18 +109,47 @@ func StopServiceOf(ctx context.Context, pid int) (stopping bool, err error) {
 		if err != nil {
 			return nil // the process has ended
 		}
-		unit, err := conn.GetAllPropertiesContext(ctx, name)
-		// A service that is stopping already may be waiting for the caller, as its ExecStop.
-		if err == nil && unit["MainPID"] == uint32(pid) && unit["ActiveState"] == "active" {
-			_, err = conn.StopUnitContext(ctx, name, jobMode, nil)
-			stopping = err == nil
-		}
-		if err != nil {
-			return fmt.Errorf("stop %s: %w", name, err)
-		}
-		return nil
+		stopping, err = stopIf(ctx, conn, name, func(s service) bool { return s.mainPID == pid })
+		return err
 	})
 	return stopping, err
+}
+
+// StopServiceWithArgs begins to stop a service if its program has exactly these arguments, unless this process is that
+// program. That also cancels a restart after a failure.
+func StopServiceWithArgs(ctx context.Context, name string, args ...string) error {
+	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+		_, err := stopIf(ctx, conn, name, func(s service) bool {
+			return s.mainPID != os.Getpid() && len(s.argv) > 0 && slices.Equal(s.argv[1:], args)
+		})
+		return err
+	})
+}
+
+// service describes a unit. It is zero for other kinds of unit.
+type service struct {
+	mainPID int
+	argv    []string
+}
+
+// stopIf leaves a service alone that is stopping already, because it may be waiting for the caller, as its ExecStop.
+func stopIf(ctx context.Context, conn *dbus.Conn, name string, matches func(service) bool) (bool, error) {
+	unit, err := conn.GetAllPropertiesContext(ctx, name)
+	if err != nil {
+		return false, fmt.Errorf("read the state of %s: %w", name, err)
+	}
+	pid, _ := unit["MainPID"].(uint32)
+	s := service{mainPID: int(pid)}
+	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields
+		s.argv, _ = commands[0][1].([]string)
+	}
+	if state := unit["ActiveState"]; state != "active" && state != "activating" || !matches(s) {
+		return false, nil
+	}
+	if _, err := conn.StopUnitContext(ctx, name, jobMode, nil); err != nil {
+		return false, fmt.Errorf("stop %s: %w", name, err)
+	}
+	return true, nil
 }
 
 // jobMode lets a job run at once. Otherwise it could wait for the caller's own unit, which waits for the caller.
