@@ -101,7 +101,7 @@ check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 
 lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, and lines of at most 120 characters
 	@scripts/lint
 
-test: ## install what the tests need, and run everything that CI runs (40 minutes cold on two CPUs; uses sudo)
+test: ## install what the tests need, and run everything that CI runs (over an hour cold on two CPUs; uses sudo)
 	@scripts/test
 
 test-netns: ## the real-kernel tests, in network namespaces of their own
