@@ -81,6 +81,5 @@ func Connect(ctx context.Context, cfg Config) (internalapi.RuntimeService, error
 	return runtime, err
 }
 
-// Quiet returns a context in which the CRI client only returns its errors. Otherwise it also logs them, which in a
-// command means to the user's terminal.
+// Quiet returns a context that keeps the CRI client from logging its errors to the user's terminal.
 func Quiet(ctx context.Context) context.Context { return klog.NewContext(ctx, klog.Logger{}) }

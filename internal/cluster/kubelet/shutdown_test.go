@@ -6,8 +6,8 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,14 +21,14 @@ func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
 		needs, want      time.Duration // in seconds; the hook takes 5, and the grace period is 50
 		limit            float64       // in seconds
 		unsaved, adopted bool
-		warning          string // the start of the only one
+		warning          string // a pattern for the only one
 	}{
 		"the pod ends by itself":      {needs: 4, limit: 999, want: 9},
 		"the pod ignores the signal":  {needs: 999, limit: 999, want: 50},
 		"the limit is shorter":        {needs: 999, limit: 10, want: 10},
 		"the limit ends the hook":     {needs: 999, limit: 3, want: 5, warning: late + "3s"},
 		"a limit below one second":    {needs: 999, limit: 0.5, want: 3, warning: late + "1s"},
-		"an older minato ran the pod": {needs: 999, limit: 999, want: 30, unsaved: true, warning: "using the default"},
+		"an older minato ran the pod": {needs: 999, limit: 999, want: 30, unsaved: true, warning: "using the default .*"},
 		"such a pod was adopted":      {needs: 999, limit: 999, want: 50, unsaved: true, adopted: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -68,7 +68,8 @@ func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
 				if c.warning != "" {
 					want = []string{c.warning}
 				}
-				if !slices.EqualFunc(warnings, want, strings.HasPrefix) {
+				matches := func(got, pattern string) bool { return regexp.MustCompile("^" + pattern + "$").MatchString(got) }
+				if !slices.EqualFunc(warnings, want, matches) {
 					t.Errorf("got the warnings %q, want %q", warnings, want)
 				}
 			})
