@@ -154,6 +154,8 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 		"let the HTTP proxy also serve the Gateways of the GatewayClass that is named like its IngressClass")
 	fs.BoolVar(&cfg.ShareHosts, "share-hosts", false,
 		"let Ingresses of several namespaces use the same host; otherwise it belongs to the namespace of the oldest one")
+	fs.BoolVar(&cfg.NoExternalNames, "disable-svc-external-name", false,
+		"refuse Services of type ExternalName as backends, in all classes of Ingresses")
 	fs.BoolVar(&cfg.SSLPassthrough, "ssl-passthrough", false,
 		"let Ingresses leave TLS to their backends, with the annotation ssl-passthrough")
 	fs.Func("default-ssl-certificate",

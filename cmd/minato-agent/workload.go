@@ -46,7 +46,7 @@ var (
 		"dns": slices.Concat(allPods, []string{"dns-clients"}),
 		"ingress": slices.Concat(allPods, onlyIngressPods, []string{"take-over-class", "take-over-configmap", "share-hosts",
 			"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
-			"gateway-api", "take-over-flag", "take-over-default"}),
+			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name"}),
 	}
 )
 

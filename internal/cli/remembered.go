@@ -72,6 +72,7 @@ func flagsOf(c instance.Config) (flags []string) {
 		add("take-over-default", line)
 	}
 	add("share-hosts", fmt.Sprint(c.ShareHosts))
+	add("disable-svc-external-name", fmt.Sprint(c.NoExternalNames))
 	add("ssl-passthrough", fmt.Sprint(c.SSLPassthrough))
 	if c.DefaultCertificate.Name != "" {
 		add("default-ssl-certificate", c.DefaultCertificate.String())

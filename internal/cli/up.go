@@ -158,6 +158,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"value for a key that its ConfigMap lacks, as [CLASS:]KEY=VALUE; can be repeated")
 	fl.BoolVar(&f.cfg.ShareHosts, "share-hosts", false,
 		"let Ingresses of several namespaces use the same host; otherwise it belongs to the namespace of the oldest one")
+	fl.BoolVar(&f.cfg.NoExternalNames, "disable-svc-external-name", false,
+		"refuse Services of type ExternalName as backends, in all classes of Ingresses")
 	fl.BoolVar(&f.cfg.SSLPassthrough, "ssl-passthrough", false,
 		"let Ingresses leave TLS to their backends, with the annotation ssl-passthrough")
 	fl.Var(client.OneValue(&f.cfg.DefaultCertificate, "", model.ParseObjectName), "default-ssl-certificate",
@@ -266,6 +268,7 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("take-over-flag"), &want.TakeOverFlags, f.cfg.TakeOverFlags)
 	set(given("take-over-default"), &want.TakeOverDefaults, f.cfg.TakeOverDefaults)
 	set(given("share-hosts"), &want.ShareHosts, f.cfg.ShareHosts)
+	set(given("disable-svc-external-name"), &want.NoExternalNames, f.cfg.NoExternalNames)
 	set(given("ssl-passthrough"), &want.SSLPassthrough, f.cfg.SSLPassthrough)
 	set(given("default-ssl-certificate"), &want.DefaultCertificate, f.cfg.DefaultCertificate)
 	set(given("access-log"), &want.Ingress.AccessLog, f.cfg.Ingress.AccessLog)

@@ -20,6 +20,11 @@ const (
 	AtOwnAddress                     // that of the Service which ClassService names
 )
 
+// ServedAt reports whether the class is served at the own address of a class, or at the shared one if that is empty.
+func (c *Controller) ServedAt(class string) bool {
+	return c.Class == class || class == "" && c.Placement != AtOwnAddress
+}
+
 // Connections has the settings of a class for the connections of clients. A zero time stands for the proxy's default.
 type Connections struct {
 	Idle        time.Duration // between requests
@@ -56,13 +61,20 @@ func ClassService(class string) ServiceName {
 	return ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-" + class}
 }
 
+func isClassService(n ServiceName) bool {
+	return n.Namespace == IngressService.Namespace && strings.HasPrefix(n.Name, IngressService.Name+"-")
+}
+
+// IsOwnAddress reports whether the Service is the address of a Gateway or of a further class.
+func (s *Service) IsOwnAddress() bool { return s.GatewayUID != "" || isClassService(s.Name) }
+
 // ClassServices iterates over the Services with a name like those of ClassService, also of classes that are no longer
 // taken over.
 func (s *Snapshot) ClassServices() iter.Seq[*Service] {
 	first := ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-"}
 	return func(yield func(*Service) bool) {
 		for n, svc := range s.services.From(first) {
-			if n.Namespace != first.Namespace || !strings.HasPrefix(n.Name, first.Name) || !yield(svc) {
+			if !isClassService(n) || !yield(svc) {
 				return
 			}
 		}

@@ -44,6 +44,8 @@ type Ingress struct {
 	OtherClass string
 	// SharesHosts says that it may also use hosts that belong to other namespaces.
 	SharesHosts bool
+	// NoExternalNames says that its backends may not have the type ExternalName.
+	NoExternalNames bool
 	// Passthrough says that TLS connections for its hosts go to the backend as they are.
 	Passthrough bool
 	Server      ServerSettings
@@ -198,6 +200,8 @@ type IngressPolicy struct {
 	TakeOverDefaults string `json:"takeOverDefaults,omitempty"`
 	// ShareHosts lets Ingresses of several namespaces use the same host. Without it, a host belongs to one namespace.
 	ShareHosts bool `json:"shareHosts,omitempty"`
+	// NoExternalNames is --disable-svc-external-name: in no class can a backend have the type ExternalName.
+	NoExternalNames bool `json:"noExternalNames,omitempty"`
 	// SSLPassthrough lets Ingresses leave TLS to their backends. Without it, their annotation has no effect.
 	SSLPassthrough bool `json:"sslPassthrough,omitempty"`
 	// DefaultCertificate is a Secret with the certificate for hosts that have no other; zero: there is none.

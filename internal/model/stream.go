@@ -69,6 +69,14 @@ func StreamTarget(all []*Controller, class string, s Stream, pod bool) uint16 {
 	return 0
 }
 
+// IsStreamTarget reports whether the proxies of nodes listen at a TCP port for a stream.
+func IsStreamTarget(all []*Controller, port uint16) bool {
+	block := (int(port) - FirstStreamTarget) / MaxStreams
+	return port >= FirstStreamTarget && block < len(all) && slices.ContainsFunc(all[block].Streams, func(s Stream) bool {
+		return s.Protocol == TCP && StreamTarget(all, all[block].Class, s, false) == port
+	})
+}
+
 // takeSlot marks the first free slot from wanted on, and returns it; -1 if all are taken.
 func takeSlot(taken []bool, wanted int) int {
 	for n := range taken {

@@ -11,6 +11,9 @@ const (
 	HeartbeatPort = 10262 // UDP
 )
 
+// DNSMetricsPort is where DNS pods have their metrics, as those of CoreDNS do.
+const DNSMetricsPort = 9153
+
 // SystemPort is a port of every node that belongs to the cluster itself.
 type SystemPort struct {
 	Protocol Protocol

@@ -34,9 +34,6 @@ type Pod struct {
 	process  atomic.Pointer[corefile.Process] // never nil
 }
 
-// The ports of a Pod that do not depend on a Corefile are model.HealthPort, and model.MetricsPort or this one.
-const dnsMetricsPort = 9153
-
 // NewPod makes a Pod with either DNS or Ingress, and starts nothing of it. The Config's Node has the pod's addresses
 // and no name, because the clients are on all nodes. The first of the MetricsAddrs counts; without one, all addresses
 // serve the metrics.
@@ -168,7 +165,7 @@ func (p *Pod) httpAddresses() map[string]bool {
 		host = cfg.MetricsAddrs[0].String()
 	}
 	if cfg.DNS != nil {
-		port = dnsMetricsPort
+		port = model.DNSMetricsPort
 	}
 	all := map[string]bool{":" + strconv.Itoa(model.HealthPort): false, net.JoinHostPort(host, strconv.Itoa(port)): true}
 	for _, address := range p.process.Load().HTTP {

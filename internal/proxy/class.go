@@ -40,9 +40,8 @@ func (s *Server) frontOf(class string) *front {
 		return s.fronts.all[at]
 	}
 	f := &front{class: class, routes: s.routesAt(class)}
-	cfg, names := s.chain.Config, *s.chain.Names
-	names.Plan, names.Own = f.plan, func(port uint16) netip.AddrPort { return s.ownOfClass(class, port) }
-	cfg.Routes, cfg.Names = f.routes, &names
+	cfg := s.chain.Config
+	cfg.Routes, cfg.Class = f.routes, class
 	f.chain = filter.New(cfg)
 	s.fronts.all = append(s.fronts.all, f)
 	return f
@@ -77,13 +76,39 @@ func (s *Server) routesAt(class string) func() *filter.Routes {
 	}
 }
 
-// ownOfClass is own for a class with its own address.
-func (s *Server) ownOfClass(class string, port uint16) netip.AddrPort {
-	target := s.newest.Load().ClassTarget(class, port)
-	if listening, _ := s.ServesTarget(target); !listening || target == 0 {
+// own is for upstream.Names.
+func (s *Server) own(class string, port uint16) netip.AddrPort {
+	ports := s.state.Load().ports
+	at := map[uint16]uint16{route.UsualPorts.HTTP: ports.HTTP, route.UsualPorts.HTTPS: ports.HTTPS}[port]
+	listening := at != 0
+	if class != "" {
+		at = s.newest.Load().ClassTarget(class, port)
+		listening, _ = s.ServesTarget(at)
+	}
+	if !listening {
 		return netip.AddrPort{}
 	}
-	return netip.AddrPortFrom(s.cfg.Addrs[0], target)
+	return netip.AddrPortFrom(s.cfg.Addrs[0], at)
+}
+
+// leadsHere is for upstream.Names.
+func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
+	now, front, atNodes := s.newest.Load(), model.ClassService(class), s.own(class, at.Port()).Port() == at.Port()
+	if pod := s.cfg.Pod; pod != nil {
+		front, atNodes = pod.Service, pod.RangesOf == pod.Service
+	}
+	for n := range now.Nodes() {
+		if atNodes && slices.Contains(n.Addrs, at.Addr()) {
+			return true
+		}
+	}
+	has := func(name model.ServiceName) bool {
+		svc := now.Service(name)
+		return svc != nil && slices.ContainsFunc(svc.Frontends, func(f model.Frontend) bool { return f.Addr == at })
+	}
+	return has(front) || slices.ContainsFunc(now.Controllers, func(c *model.Controller) bool {
+		return c.ServedAt(class) && has(c.Front())
+	})
 }
 
 // classSockets calls follow for the target ports that classes have in one of two plans.

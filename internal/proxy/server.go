@@ -70,6 +70,7 @@ type Config struct {
 // Pod configures a Server that has a network namespace of its own. It listens only at the ports of Front, and also
 // while there is no Ingress.
 type Pod struct {
+	Service model.ServiceName // in front of the pods
 	// RangesOf is the Service whose source ranges the Server applies itself, because clients can also come through host
 	// ports. Zero: all come through a Service, and the nodes apply its ranges.
 	RangesOf model.ServiceName
@@ -170,12 +171,14 @@ func New(cfg Config) (*Server, error) {
 	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
 	dialer := &upstream.Dialer{Netns: cfg.Netns, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
 		Standard: cfg.Engine == route.EngineStandard}
+	dialer.Names = &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Addrs: cfg.Addrs, Plan: s.Plan, Own: s.own,
+		LeadsHere: s.leadsHere}
 	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,
 		Spool:   cfg.Spool,
-		Names:   &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Plan: s.Plan, Own: s.own},
+		Names:   dialer.Names,
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
-	dialer.Names, s.streams = s.chain.Names, newStreams(s)
+	s.streams = newStreams(s)
 	s.staples = &stapler{life: life, post: s.chain.Names.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
 	s.Collector = newCollector(s)
 	s.routes.Store(&filter.Routes{Plan: s.planned, Pools: upstream.NewPools(dialer)})
@@ -293,16 +296,8 @@ func (s *Server) close() {
 	for _, chain := range s.chains() {
 		chain.Close()
 	}
+	s.chain.Names.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.routes.Load().Pools.Close()
-}
-
-// own returns where the Server takes the requests for port 80 or 443; the zero value if it does not.
-func (s *Server) own(port uint16) netip.AddrPort {
-	ports := s.state.Load().ports
-	if at := map[uint16]uint16{route.UsualPorts.HTTP: ports.HTTP, route.UsualPorts.HTTPS: ports.HTTPS}[port]; at != 0 {
-		return netip.AddrPortFrom(s.cfg.Addrs[0], at)
-	}
-	return netip.AddrPort{}
 }

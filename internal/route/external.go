@@ -45,14 +45,20 @@ func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 	case number == 0:
 		p.Problem = fmt.Sprintf("Service %s has no %s; name the port by its number", n.Service, portText(n))
 	default:
-		p.External, p.Verdict = External{host, number}, model.Forward
+		p.leadTo(External{host, number}, protocol)
+	}
+}
+
+func (p *Pool) leadTo(e External, protocol model.Protocol) {
+	if p.External, p.Verdict = e, model.Forward; protocol == model.TCP && statusPort(e.Port) {
+		p.refuseInner()
 	}
 }
 
 // ExternalProblem says why an Ingress cannot use an ExternalName Service as a backend; empty if it can.
 func ExternalProblem(i *model.Ingress, b model.IngressBackend, svc *model.Service) string {
 	p := Pool{Name: table.PoolName{Service: svc.Name, Port: b.Port, PortName: b.PortName,
-		NoExternalNames: i.Controller != nil && i.Controller.Flags.NoExternalNames}}
+		NoExternalNames: i.NoExternalNames}}
 	p.planExternal(svc, model.TCP)
 	return p.Problem
 }
@@ -97,7 +103,8 @@ func (p *Plan) Locate(e External, protocol model.Protocol, domain string, search
 // endpoints returns the addresses behind a port of a Service, or only those of the pod with a host name. DNS gives the
 // addresses of the pods for these and for headless Services, so the Service need not list the port.
 func (p *Plan) endpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) (all []netip.AddrPort) {
-	n := table.PoolName{Service: svc.Name, Port: port}
+	// The endpoints of a Gateway are inner ports, so only its ClusterIP can lead there.
+	n := table.PoolName{Service: svc.Name, Port: port, Upstream: model.Upstream{ClusterIP: svc.IsOwnAddress()}}
 	if pod == "" && findPort(svc, n, protocol) != nil {
 		for _, b := range planPoolFor(n, protocol, p.snapshot).Backends {
 			all = append(all, b.Addr)
@@ -115,6 +122,13 @@ func (p *Plan) endpoints(svc *model.Service, pod string, port uint16, protocol m
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	return slices.Compact(all)
+}
+
+// HasHost reports whether a namespace has rules for exactly this host at the plan's address.
+func (p *Plan) HasHost(namespace, name string) bool {
+	h := p.Port(IngressPort(false)).Host(name)
+	return h != nil && h.Name == name &&
+		slices.ContainsFunc(h.AllRules(), func(r *table.Rule) bool { return r.Source.Namespace == namespace })
 }
 
 // ServiceName reads the DNS name of a Service or of one of its pods: [POD.]NAME.NAMESPACE.svc, alone or before the

@@ -11,6 +11,7 @@
 //	gateway.go   the ports of Gateways
 //	lookup.go    the look-ups for a request and for a connection
 //	pool.go      the endpoints behind a port of a Service
+//	external.go  where names lead, and where they must not (inner.go)
 //	phase.go     the plans between two snapshots
 //	problem.go   what is wrong with an Ingress
 //	explain.go   explains where a request goes
@@ -40,6 +41,7 @@ type Plan struct {
 	gateways *gateway.Compiled
 	pools    model.Ordered[table.PoolName, *Pool]
 	uses     poolUses
+	inner    innerPorts
 	nodes    map[netip.Addr]bool // addresses of nodes, where the proxies listen
 	version  int                 // see Version
 	next     *Plan               // only after Withdraw, and only if its table differs
@@ -49,6 +51,7 @@ type Plan struct {
 func New(s *model.Snapshot) *Plan {
 	none := &Plan{snapshot: model.Empty(), front: emptyFront(), classes: map[string]front{}, gateways: gateway.New(),
 		pools: model.NewOrdered[table.PoolName, *Pool](table.PoolName.Compare),
+		inner: innerPorts{model.NewOrdered[netip.AddrPort, int](netip.AddrPort.Compare)},
 		uses:  poolUses{model.NewOrdered[table.PoolName, int](table.PoolName.Compare)}}
 	return none.Next(s)
 }
@@ -71,6 +74,8 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	}
 	n.followGateways(p, stale)
 	for _, c := range changes.Services {
+		n.inner.count(c.New, 1)
+		n.inner.count(c.Old, -1)
 		for name := range n.pools.From(table.PoolName{Service: c.Name}) {
 			if name.Service != c.Name {
 				break
@@ -147,7 +152,7 @@ func (u *poolUses) count(rules []*table.Rule, by int, stale map[table.PoolName]b
 // Empty reports whether there is nothing to serve at the plan's address: no Ingress, and no stream.
 func (p *Plan) Empty() bool {
 	return p.ingresses.Empty() && !slices.ContainsFunc(p.snapshot.Controllers, func(c *model.Controller) bool {
-		return len(c.Streams) > 0 && (c.Class == p.class || p.class == "" && c.Placement != model.AtOwnAddress)
+		return len(c.Streams) > 0 && c.ServedAt(p.class)
 	})
 }
 

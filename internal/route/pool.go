@@ -36,7 +36,7 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 	svc := s.Service(n.Service)
 	switch {
 	case n.Host != "":
-		p.External, p.Verdict = External{n.Host, n.Port}, model.Forward
+		p.leadTo(External{n.Host, n.Port}, protocol)
 		return p
 	case n.Service.Name == "":
 		p.Problem = "requests get error 503, because only a Service can be a backend; name one"
@@ -86,8 +86,12 @@ func IngressPort(tls bool) uint16 {
 	return ingress.HTTPPort
 }
 
-// withoutProxies leaves out backends that are Ingress proxies, because their requests would return forever.
+// withoutProxies leaves out backends that are Ingress proxies, because their requests would return forever, and
+// a written address with one of their inner ports.
 func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
+	if a, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, ".")); nodes[a] && targetPort(p.External.Port) {
+		p.refuseInner()
+	}
 	proxy := func(b *model.Backend) bool {
 		return (b.Addr.Port() == UsualPorts.HTTP || b.Addr.Port() == UsualPorts.HTTPS) && nodes[b.Addr.Addr()]
 	}

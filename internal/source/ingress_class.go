@@ -16,7 +16,11 @@ import (
 // settingsOf joins the ConfigMap of a class, which may be nil, with its flags and with the objects that both name.
 func (w *world) settingsOf(class string, configMap *nginx.Global) *nginx.Global {
 	flags := w.Policy.FlagsOf(class)
-	g := cmp.Or(configMap, new(nginx.Global)).For(class, flags, w.Policy.DefaultsOf(class), w.namedMap)
+	all := flags
+	if w.Policy.NoExternalNames { // also for its streams and snippets
+		all = append(slices.Clip(flags), "--disable-svc-external-name")
+	}
+	g := cmp.Or(configMap, new(nginx.Global)).For(class, all, w.Policy.DefaultsOf(class), w.namedMap)
 	controller := ""
 	if c := w.IngressClasses.known[model.ObjectName{Name: class}]; c != nil {
 		controller = c.controller

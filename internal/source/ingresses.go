@@ -146,6 +146,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 		out.Served, out.Passthrough, out.Warnings, out.Hints = false, false, []string{why}, []string{why}
 		return &out
 	}
+	out.NoExternalNames = w.Policy.NoExternalNames || out.Controller != nil && out.Controller.Flags.NoExternalNames
 	w.allowPassthrough(&out)
 	w.joinTLS(&out)
 	if w.Policy.AdoptAll {

@@ -136,11 +136,14 @@ func (c *Cluster) ingressDeployments() []*appsv1.Deployment {
 
 // policyOf returns the settings of Ingress pods. The pods themselves report invalid ones.
 func (c *Cluster) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
+	boolean := func(field *bool) func(string) error {
+		return func(v string) (err error) { *field, err = strconv.ParseBool(v); return err }
+	}
 	for key, add := range map[string]func(string) error{
 		"take-over-class": p.AddTakeOverClasses, "take-over-configmap": p.AddTakeOverConfigMaps,
 		"take-over-flag": p.AddTakeOverFlag, "take-over-default": p.AddTakeOverDefault,
-		"share-hosts":     func(v string) (err error) { p.ShareHosts, err = strconv.ParseBool(v); return err },
-		"ssl-passthrough": func(v string) (err error) { p.SSLPassthrough, err = strconv.ParseBool(v); return err },
+		"share-hosts": boolean(&p.ShareHosts), "ssl-passthrough": boolean(&p.SSLPassthrough),
+		"disable-svc-external-name": boolean(&p.NoExternalNames),
 	} {
 		for _, value := range c.setting(d.Namespace, &d.Spec.Template.Spec, key) {
 			_ = add(value)

@@ -9,15 +9,18 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
+	"minato/internal/proxy/upstream"
+	"minato/internal/route/table"
 )
 
 // checkExternal asks the server of auth-url. Only a status from 200 to 299 lets the request in.
 func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
-	status, header, err := askExternal(x, e)
+	answer, err := askExternal(x, e)
 	if err != nil {
 		x.debug("ingress: authentication failed", err)
 		return &denial{status: http.StatusInternalServerError, text: "The server for authentication did not answer."}
 	}
+	status, header := answer.Status, answer.Header
 	x.authHeader = header
 	switch {
 	case status >= 200 && status < 300:
@@ -31,22 +34,29 @@ func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 	return &denial{status: http.StatusInternalServerError, text: "The server for authentication has failed."}
 }
 
-func askExternal(x *exchange, e *model.ExternalAuth) (int, message.Header, error) {
+func askExternal(x *exchange, e *model.ExternalAuth) (upstream.Answer, error) {
 	server := "http://"
 	if e.HTTPS {
 		server = "https://"
 	}
-	server += cmp.Or(e.Host, x.value("host"))
-	if e.Cache != nil {
-		return x.chain.auth.AskCached(x.ctx, server, authRequest(x, e), authCacheKey(x, server, e.Cache))
+	host := cmp.Or(e.Host, x.value("host"))
+	server += host
+	pool, err := x.poolOf(upstream.Server{URL: server, Requested: e.Host == "", Verify: true})
+	if err != nil {
+		return upstream.Answer{}, err
 	}
-	return x.chain.auth.Ask(x.ctx, server, authRequest(x, e))
+	r := authRequest(x, e)
+	r.Host = cmp.Or(r.Host, host)
+	if e.Cache != nil {
+		return x.chain.answers.Ask(x.ctx, pool, r, authCacheKey(x, server, e.Cache))
+	}
+	return pool.Ask(x.ctx, r, 0)
 }
 
 // authRequest returns the head of the request, with the headers that ingress-nginx adds.
 func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	r := &message.Request{Method: cmp.Or(e.Method, http.MethodGet), Header: slices.Clone(x.in.Header)}
-	r.SetTarget(e.Path.Expand(x.variable))
+	r.SetTarget(table.EscapeArgument(e.Path.Expand(x.variable), "#"))
 	r.Header.DelHopByHop()
 	if password, has := x.in.Header.Lookup("Proxy-Authorization"); has { // the server decides for this proxy
 		r.Header.Add("Proxy-Authorization", password)

@@ -65,6 +65,7 @@ type Config struct {
 	route.Settings
 	Ports   route.Ports    // at which clients reach the proxy
 	Routes  func() *Routes // the current ones
+	Class   string         // whose own address it serves; empty: the shared one
 	Names   *upstream.Names
 	Mark    string        // see LoopMark
 	Silence time.Duration // how long a client may pause within a body
@@ -86,7 +87,7 @@ type Chain struct {
 	httpPort, httpsPort string
 
 	limiters  limiters
-	auth      *upstream.Asker
+	answers   upstream.AnswerCache
 	mirrors   mirrors
 	encoders  compress.Encoders
 	exchanges sync.Pool
@@ -94,10 +95,8 @@ type Chain struct {
 
 // New returns a Chain. Close it when no request is left.
 func New(cfg Config) *Chain {
-	c := &Chain{Config: cfg, auth: cfg.Names.NewAsker(true),
-		httpPort: strconv.Itoa(int(cfg.Ports.HTTP)), httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS))}
-	c.mirrors = mirrors{asker: cfg.Names.NewAsker(false), life: cfg.Names.Dialer.Life, log: cfg.Log,
-		copies: map[string]int{}}
+	c := &Chain{Config: cfg, httpPort: strconv.Itoa(int(cfg.Ports.HTTP)), httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS))}
+	c.mirrors = mirrors{life: cfg.Names.Dialer.Life, log: cfg.Log, copies: map[*upstream.Pool]int{}}
 	c.exchanges.New = func() any { return newExchange(c) }
 	return c
 }
@@ -131,9 +130,5 @@ func (c *Chain) Forget(source model.ObjectRef) {
 	}
 }
 
-// Close waits for the copies of requests, and closes the connections that the filters have opened.
-func (c *Chain) Close() {
-	c.mirrors.sending.Wait()
-	c.mirrors.asker.Close()
-	c.auth.Close()
-}
+// Close waits for the copies of requests.
+func (c *Chain) Close() { c.mirrors.sending.Wait() }

@@ -61,3 +61,9 @@ func (x *exchange) sessionBackend() *table.Backend {
 	}
 	return nil
 }
+
+// poolOf returns the pool of a server that the rule names by a URL.
+func (x *exchange) poolOf(s upstream.Server) (*upstream.Pool, error) {
+	s.Namespace, s.Class = x.rule.Source.Namespace, x.chain.Class
+	return x.chain.Names.Pool(s)
+}

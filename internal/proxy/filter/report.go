@@ -152,7 +152,7 @@ func (r *report) responseTime(a *upstream.Attempt) time.Duration {
 // requestLength returns the size that the request has in HTTP/1.1, without the framing of chunks.
 func (r *report) requestLength() int64 {
 	in := r.in
-	return int64(len(in.Method)+len(in.Target)+len(in.Host)+len("  HTTP/1.1\r\nHost: \r\n")) + headerSize(in.Header) +
+	return int64(len(in.Method)+len(in.Target)+len(in.Host)+len("  HTTP/1.1\r\nHost: \r\n")) + int64(in.Header.Size()) +
 		r.outcome.Received
 }
 
@@ -169,13 +169,5 @@ func headSize(res *message.Response) int64 {
 	default:
 		size += len("Content-Length: \r\n") + len(decimal(res.Body.Length))
 	}
-	return int64(size) + headerSize(res.Header)
-}
-
-func headerSize(h message.Header) int64 {
-	size := len("\r\n")
-	for _, f := range h {
-		size += len(f.Name) + len(f.Value) + len(": \r\n")
-	}
-	return int64(size)
+	return int64(size) + int64(res.Header.Size())
 }

@@ -95,6 +95,14 @@ func (h Header) Clone() Header {
 	return clone
 }
 
+// Size returns the number of bytes that the fields have in HTTP/1.1, with the empty line after them.
+func (h Header) Size() (n int) {
+	for _, f := range h {
+		n += len(f.Name) + len(f.Value) + len(": \r\n")
+	}
+	return n + len("\r\n")
+}
+
 // Reset returns an empty header with the same memory, unless that is more than a usual message needs.
 func (h Header) Reset() Header {
 	if cap(h) > 128 {

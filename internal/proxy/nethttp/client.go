@@ -19,7 +19,7 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// Client is a message.Transport for one backend. NewNamedClient makes one for many servers.
+// Client is a message.Transport for one backend.
 type Client struct {
 	http   *http.Transport
 	server string // the beginning of a URL
@@ -28,16 +28,17 @@ type Client struct {
 // NewClient returns a Client that keeps a connection for the time idle after a response. The backend has the time
 // silence to begin a response.
 func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle time.Duration) *Client {
-	c := NewNamedClient(func(ctx context.Context, _ string, _ bool) (net.Conn, error) {
+	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		top, socket, err := dial(ctx)
 		if err == nil {
 			// If a kept connection ends by its silence, a Transport sends the request again. So its own timeout comes first.
 			socket.Silence += socket.Silence / 8
 		}
 		return top, err
-	}, idle)
-	c.http.MaxResponseHeaderBytes = message.MaxResponseHead
-	c.http.Protocols = new(http.Protocols)
+	}
+	c := &Client{http: &http.Transport{DialContext: connect, DialTLSContext: connect, Protocols: new(http.Protocols),
+		DisableCompression: true, MaxIdleConnsPerHost: message.MaxIdleConns, IdleConnTimeout: idle,
+		MaxResponseHeaderBytes: message.MaxResponseHead, WriteBufferSize: 8 << 10, ReadBufferSize: 8 << 10}}
 	c.http.Protocols.SetHTTP1(!protocol.HTTP2())
 	c.http.Protocols.SetHTTP2(protocol == model.GRPCS)
 	c.http.Protocols.SetUnencryptedHTTP2(protocol == model.GRPC)
@@ -50,35 +51,16 @@ func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle
 	return c
 }
 
-// maxNamedHead bounds the head of a response from a server that an Ingress names, which may be outside the cluster.
-const maxNamedHead = 64 << 10
-
-// NewNamedClient returns a Client for Send, which speaks HTTP/1.1. dial gets a host with a port.
-func NewNamedClient(dial func(ctx context.Context, addr string, secure bool) (net.Conn, error),
-	idle time.Duration) *Client {
-	return &Client{http: &http.Transport{
-		DialContext:        func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr, false) },
-		DialTLSContext:     func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr, true) },
-		DisableCompression: true, MaxIdleConnsPerHost: message.MaxIdleConns, IdleConnTimeout: idle,
-		MaxResponseHeaderBytes: maxNamedHead, WriteBufferSize: 8 << 10, ReadBufferSize: 8 << 10,
-	}}
-}
-
 // CloseIdle is for message.Transport.
 func (c *Client) CloseIdle() { c.http.CloseIdleConnections() }
 
 // RoundTrip is for message.Transport.
 func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
-	return c.Send(ctx, c.server, req, res)
-}
-
-// Send is RoundTrip for a server such as "https://example.com". A request without a host gets that of the server.
-func (c *Client) Send(ctx context.Context, server string, req *message.Request, res *message.Response) error {
 	call := &call{informer: req.Informer}
 	if !req.Body.Whole() {
 		call.body = req.Body.Stream
 	}
-	out, err := call.convert(ctx, server, req)
+	out, err := call.convert(ctx, c.server, req)
 	if err != nil {
 		return err
 	}

@@ -21,17 +21,17 @@ type CacheKey struct {
 	Request  [sha256.Size]byte
 }
 
-// AskCached is Ask, unless an earlier answer with the same key is still valid. The caller must not change the header.
-func (a *Asker) AskCached(ctx context.Context, server string, req *message.Request,
-	key CacheKey) (int, message.Header, error) {
-	if e := a.cache.get(key, req.Header, time.Now()); e != nil {
-		return e.status, e.header, nil
+// Ask is Pool.Ask without a body, unless an earlier answer with the same key is still valid. The caller must not change
+// the header.
+func (c *AnswerCache) Ask(ctx context.Context, p *Pool, req *message.Request, key CacheKey) (Answer, error) {
+	if e := c.get(key, req.Header, time.Now()); e != nil {
+		return Answer{Status: e.status, Header: e.header}, nil
 	}
-	status, header, err := a.Ask(ctx, server, req)
+	a, err := p.Ask(ctx, req, 0)
 	if err == nil {
-		a.cache.put(key, req.Header, status, header, time.Now())
+		c.put(key, req.Header, a.Status, a.Header, time.Now())
 	}
-	return status, header, err
+	return a, err
 }
 
 const (
@@ -39,8 +39,8 @@ const (
 	maxUnused    = 30 * time.Minute // as in ingress-nginx
 )
 
-// answerCache keeps answers up to maxCacheSize, and drops those first that were not used for the longest time.
-type answerCache struct {
+// AnswerCache keeps answers up to maxCacheSize, and drops those first that were not used for the longest time.
+type AnswerCache struct {
 	mu     sync.Mutex
 	byKey  map[CacheKey]*list.Element
 	recent list.List // of *answer, the newest first
@@ -56,7 +56,7 @@ type answer struct {
 	size        int
 }
 
-func (c *answerCache) get(key CacheKey, request message.Header, now time.Time) *answer {
+func (c *AnswerCache) get(key CacheKey, request message.Header, now time.Time) *answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.byKey[key]
@@ -73,7 +73,7 @@ func (c *answerCache) get(key CacheKey, request message.Header, now time.Time) *
 	return a
 }
 
-func (c *answerCache) put(key CacheKey, request message.Header, status int, header message.Header, now time.Time) {
+func (c *AnswerCache) put(key CacheKey, request message.Header, status int, header message.Header, now time.Time) {
 	valid := validFor(header, key.Settings.Time(status), now)
 	if valid <= 0 {
 		return
@@ -97,7 +97,7 @@ func (c *answerCache) put(key CacheKey, request message.Header, status int, head
 	}
 }
 
-func (c *answerCache) remove(e *list.Element) {
+func (c *AnswerCache) remove(e *list.Element) {
 	a := c.recent.Remove(e).(*answer)
 	c.size -= a.size
 	delete(c.byKey, a.key)

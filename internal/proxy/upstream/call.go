@@ -97,6 +97,7 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 		if last := p.last.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
 			// The rule was edited after the request had found it, so the request gets connections of its own.
 			own := newPool(p.dialer, p.Upstream)
+			own.server = p.server
 			own.update(last)
 			err = c.tryAfter(tried, own, attempt)
 			own.update(nil)

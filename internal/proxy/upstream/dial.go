@@ -26,7 +26,7 @@ type Dialer struct {
 	Life     context.Context // of all dials
 	Connect  time.Duration
 	Silence  time.Duration // in which a backend sends or takes nothing
-	Names    *Names        // finds the backends of ExternalName Services
+	Names    *Names        // finds the backends behind names
 	Standard bool          // HTTP/1.1 is spoken by net/http
 	// Lookup asks DNS for the names outside of the cluster; nil: the resolver of the system does.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)

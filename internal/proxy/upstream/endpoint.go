@@ -19,8 +19,9 @@ type Endpoint struct {
 }
 
 type backendKey struct {
-	Addr   netip.AddrPort
-	target string // the pod: another one at the same address is another endpoint
+	Addr     netip.AddrPort
+	target   string // the pod: another one at the same address is another endpoint
+	verified bool   // with TLS, the CAs of the system must vouch for it
 }
 
 func newEndpoint(key backendKey, t message.Transport) *Endpoint {

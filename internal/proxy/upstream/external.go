@@ -23,7 +23,7 @@ type external struct {
 	until time.Time
 }
 
-// followName gives a pool of an ExternalName Service the endpoints that its name has now.
+// followName gives a pool of an ExternalName Service or of a Server the endpoints that its name has now.
 func (p *Pool) followName() error {
 	for {
 		last := p.external.Load()
@@ -35,13 +35,13 @@ func (p *Pool) followName() error {
 		if last.plan.Value() == plan && time.Now().Before(last.until) {
 			return nil
 		}
-		addrs, err := names.External(p.dialer.Life, last.External, model.TCP)
+		keys, err := names.resolve(p.dialer.Life, target{last.External, p.server}, model.TCP)
 		next := &external{External: last.External}
 		if err == nil {
 			next.plan, next.until = weak.Make(plan), time.Now().Add(time.Second)
 		}
 		switch {
-		case !p.setExternal(next, addrs): // it has another name by now
+		case !p.setExternal(next, keys): // it has another name by now
 		case err != nil:
 			return message.DialError{Err: err}
 		default:
@@ -52,15 +52,11 @@ func (p *Pool) followName() error {
 
 // setExternal makes the addresses of a name the endpoints of the pool. If the pool has another name by now, it changes
 // nothing and returns false.
-func (p *Pool) setExternal(e *external, addrs []netip.AddrPort) bool {
+func (p *Pool) setExternal(e *external, keys []backendKey) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now := p.external.Load(); now == nil || now.External != e.External {
 		return false
-	}
-	keys := make([]backendKey, len(addrs))
-	for n, a := range addrs {
-		keys[n].Addr = a
 	}
 	p.setEndpoints(keys)
 	p.external.Store(e)
@@ -91,6 +87,10 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 	if a, err := netip.ParseAddr(strings.TrimSuffix(host, ".")); err == nil {
 		return []netip.Addr{a}, nil
 	}
+	// With search domains, a namespace "com" could answer for "example.com". None can answer for a single label.
+	if strings.Contains(host, ".") && !strings.HasSuffix(host, ".") {
+		host += "."
+	}
 	c := &d.cache
 	c.mu.Lock()
 	l := c.entry(host)
@@ -112,21 +112,27 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 	return l.addrs, l.err
 }
 
-// entry makes room for a new name by dropping any other one. The mutex is held.
+// entry returns the entry for a name, which may be a new one. The mutex is held.
 func (c *lookupCache) entry(host string) *lookup {
-	if c.byHost == nil {
-		c.byHost = map[string]*lookup{}
-	}
 	if c.byHost[host] == nil {
-		for other := range c.byHost {
-			if len(c.byHost) < maxNames {
-				break
-			}
-			delete(c.byHost, other)
-		}
+		makeRoom(&c.byHost)
 		c.byHost[strings.Clone(host)] = &lookup{}
 	}
 	return c.byHost[host]
+}
+
+// makeRoom prepares a map for another entry. At maxNames it drops any other one, and returns that.
+func makeRoom[K comparable, V any](m *map[K]*V) (dropped *V) {
+	if *m == nil {
+		*m = map[K]*V{}
+	}
+	if len(*m) >= maxNames {
+		for key, v := range *m {
+			delete(*m, key)
+			return v
+		}
+	}
+	return nil
 }
 
 // renew asks DNS. The last addresses stay while its servers fail, but not if the name is gone.

@@ -63,7 +63,7 @@ func (o *outside) resolveTo(answer string) {
 	c := &o.pool.dialer.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	o.answer, c.entry("nas.example").at = answer, time.Time{}
+	o.answer, c.entry("nas.example.").at = answer, time.Time{}
 	o.pool.external.Store(&external{External: o.pool.external.Load().External})
 }
 
@@ -98,7 +98,7 @@ func TestExternalNamesFollowDNS(t *testing.T) {
 func TestAnswersOfDNSAreKept(t *testing.T) {
 	o := startOutside(t)
 	o.resolveTo("192.0.2.1")
-	l := o.pool.dialer.cache.entry("nas.example")
+	l := o.pool.dialer.cache.entry("nas.example.")
 	o.get(t)
 	l.at = time.Now().Add(time.Hour) // however slow the test is
 	o.pool.external.Store(&external{External: o.pool.external.Load().External})

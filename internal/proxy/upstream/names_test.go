@@ -2,12 +2,10 @@ package upstream
 
 import (
 	"errors"
-	"net/netip"
 	"testing"
 	"time"
 
 	"minato/internal/model"
-	"minato/internal/proxy/message"
 	"minato/internal/route"
 	"minato/internal/sys/netns/netnstest"
 )
@@ -28,10 +26,10 @@ func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 // The proxy is in an empty network namespace, so nothing is reached even if the guard is broken.
 func TestNamesOfTheMachineItselfAreNotAsked(t *testing.T) {
 	names := Names{Dialer: &Dialer{Netns: netnstest.Namespace(t, "proxy"), Life: t.Context(), Connect: time.Minute,
-		Silence: time.Minute}, Plan: func() *route.Plan { return route.New(model.Empty()) },
-		Own: func(uint16) netip.AddrPort { return netip.AddrPort{} }}
+		Silence: time.Minute}, Plan: func() *route.Plan { return route.New(model.Empty()) }}
+	names.Dialer.Names = &names
 	for _, addr := range []string{"127.0.0.1:80", "localhost:80", "169.254.1.1:80", "[::1]:80", "0.0.0.0:80"} {
-		_, _, err := names.NewAsker(true).Ask(t.Context(), "http://"+addr, &message.Request{Method: "GET", Path: "/"})
+		_, err := names.Post(t.Context(), "http://"+addr, "a/b", nil, 1)
 		if !errors.Is(err, errNoAddress) {
 			t.Errorf("%s was tried: %v", addr, err)
 		}

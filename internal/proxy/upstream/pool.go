@@ -63,6 +63,7 @@ func (all Pools) Close() {
 type Pool struct {
 	Upstream  model.Upstream
 	dialer    *Dialer
+	server    Server // zero unless a URL names it
 	endpoints atomic.Pointer[[]*Endpoint]
 	last      atomic.Pointer[route.Pool] // what was planned at its end; nil before
 	external  atomic.Pointer[external]   // nil unless its endpoints come from a name
@@ -111,7 +112,7 @@ func (p *Pool) update(planned *route.Pool) {
 	var keys []backendKey
 	if planned != nil {
 		for _, b := range planned.Backends {
-			keys = append(keys, backendKey{b.Addr, b.Target})
+			keys = append(keys, backendKey{Addr: b.Addr, target: b.Target})
 		}
 	}
 	p.setEndpoints(keys)
@@ -128,7 +129,11 @@ func (p *Pool) setEndpoints(keys []backendKey) {
 	for _, key := range keys {
 		e := gone[key]
 		if delete(gone, key); e == nil {
-			e = newEndpoint(key, p.dialer.transport(key.Addr, p.Upstream))
+			u := p.Upstream
+			if key.verified {
+				u.Trust = new(model.BackendTrust)
+			}
+			e = newEndpoint(key, p.dialer.transport(key.Addr, u))
 		}
 		next = append(next, e)
 	}

@@ -53,7 +53,7 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 // poolName returns the name of the pool for a backend of an Ingress.
 func poolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.PoolName {
 	return table.PoolName{Service: model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service}, Port: b.Port,
-		PortName: b.PortName, Upstream: u, NoExternalNames: i.Controller != nil && i.Controller.Flags.NoExternalNames}
+		PortName: b.PortName, Upstream: u, NoExternalNames: i.NoExternalNames}
 }
 
 // setPath sets what the rule matches. It returns a problem if that can be nothing.

@@ -212,7 +212,7 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 		b.Policy.GatewayClass = i.Class
 	})
 	c.Ingress = &node.Ingress{Settings: i.Settings, Domain: w.Domain, FrontPorts: statuswriter.FrontPorts,
-		Grace: lastRequests, Pod: new(proxy.Pod), OnChange: w.targets.Notify}
+		Grace: lastRequests, Pod: &proxy.Pod{Service: i.Service}, OnChange: w.targets.Notify}
 	if i.HostPorts {
 		c.Ingress.Pod.RangesOf = i.Service
 	}

@@ -53,6 +53,7 @@ func TestPostIsGuardedAndBounded(t *testing.T) {
 				}
 				return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
 			}}}
+	names.Dialer.Names = &names
 	for _, c := range []struct {
 		url, want string
 		requests  int32

@@ -1,0 +1,78 @@
+package upstream
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"minato/internal/proxy/message"
+)
+
+// Answer is the response to a request that the proxy makes for itself.
+type Answer struct {
+	Status int
+	Header message.Header
+	Body   []byte // nil if it is too long, or has broken off
+}
+
+const (
+	maxAnswerHead = 64 << 10
+	// maxDropped is how much of an unwanted body is read, so that its connection can be kept.
+	maxDropped = 32 << 10
+)
+
+// Ask sends a request to one of the backends, and keeps a body of at most limit bytes. It may be called on nil.
+func (p *Pool) Ask(ctx context.Context, req *message.Request, limit int) (Answer, error) {
+	if p == nil {
+		return Answer{}, ErrNoBackend
+	}
+	call := Call{Limits: Limits{Deadline: time.Now().Add(p.dialer.Silence)}} // the body may have no end
+	defer call.End()
+	var res message.Response
+	if err := call.RoundTrip(ctx, p, req, &res); err != nil {
+		return Answer{}, cmp.Or(ctx.Err(), err)
+	}
+	defer res.Body.Close()
+	if res.Header.Size() > maxAnswerHead {
+		return Answer{}, fmt.Errorf("the head of the response has more than %d bytes", maxAnswerHead)
+	}
+	a := Answer{Status: res.Status, Header: res.Header.Clone()}
+	body := cmp.Or[io.Reader](res.Body.Stream, bytes.NewReader(res.Body.Bytes))
+	if limit == 0 {
+		_, _ = io.CopyN(io.Discard, body, maxDropped) // after an error, the connection is just not kept
+	} else if all, err := io.ReadAll(io.LimitReader(body, int64(limit)+1)); err == nil && len(all) <= limit {
+		a.Body = all
+	}
+	return a, nil
+}
+
+// Post sends content to a URL that a tenant has chosen, and returns a body of at most limit bytes. Any status but 200
+// is an error, so no redirect is followed. The server's certificate is not verified: the body must be signed.
+func (n *Names) Post(ctx context.Context, address, contentType string, content []byte, limit int) ([]byte, error) {
+	u, err := url.Parse(address)
+	if err != nil {
+		return nil, err
+	}
+	pool, err := n.Pool(Server{URL: u.Scheme + "://" + u.Host})
+	if err != nil {
+		return nil, err
+	}
+	req := message.Request{Method: http.MethodPost, Host: u.Host, Last: true, Body: message.Bytes(content)}
+	req.SetTarget(u.RequestURI())
+	req.Header.Add("Content-Type", contentType)
+	switch a, err := pool.Ask(ctx, &req, limit); {
+	case err != nil:
+		return nil, err
+	case a.Status != http.StatusOK:
+		return nil, fmt.Errorf("the response has status %d", a.Status)
+	case a.Body == nil:
+		return nil, fmt.Errorf("the response has broken off, or has more than %d bytes", limit)
+	default:
+		return a.Body, nil
+	}
+}

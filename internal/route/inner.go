@@ -1,0 +1,84 @@
+package route
+
+import (
+	"fmt"
+	"net/netip"
+
+	"minato/internal/model"
+)
+
+// innerPorts finds the ports of minato that no name may lead to. The proxies connect from inside of the cluster, so
+// outsiders would get past firewalls and source ranges.
+type innerPorts struct {
+	// counts has the number of Services for each key. A key without a port is the address of a proxy, and one without an
+	// address is a port of every node.
+	counts model.Ordered[netip.AddrPort, int]
+}
+
+// count adds or subtracts the ports of a Service, which may be nil.
+func (p *innerPorts) count(svc *model.Service, by int) {
+	count := func(a netip.Addr, port uint16) {
+		key := netip.AddrPortFrom(a, port)
+		if n, _ := p.counts.Get(key); n+by == 0 {
+			p.counts = p.counts.Delete(key)
+		} else {
+			p.counts = p.counts.Set(key, n+by)
+		}
+	}
+	if svc == nil {
+		return
+	}
+	if svc.HealthCheckNodePort != 0 {
+		count(netip.Addr{}, svc.HealthCheckNodePort)
+	}
+	front, dns := svc.IsOwnAddress(), svc.Name == model.DNSService
+	if !front && !dns {
+		return
+	}
+	for b := range svc.AllBackends() {
+		if front {
+			count(b.Addr.Addr(), 0)
+		} else {
+			count(b.Addr.Addr(), model.DNSMetricsPort)
+		}
+	}
+	for _, a := range svc.ClusterIPs { // source ranges do not apply there
+		for _, port := range svc.Ports {
+			if front && len(svc.SourceRanges) > 0 || dns && port.Port == model.DNSMetricsPort {
+				count(a, port.Port)
+			}
+		}
+	}
+}
+
+func (p *innerPorts) has(a netip.Addr, port uint16) bool {
+	_, has := p.counts.Get(netip.AddrPortFrom(a, port))
+	return has
+}
+
+// statusPort reports whether minato has its metrics or its health at a port. It may listen there on any address of a
+// node or a pod, and no proxy knows them all.
+func statusPort(port uint16) bool { return port == model.MetricsPort || port == model.HealthPort }
+
+// targetPort reports whether a port of the proxies is reserved for Gateways or classes.
+func targetPort(port uint16) bool {
+	return model.IsTargetPort(int(port)) || model.IsClassTarget(int(port))
+}
+
+// Inner reports whether a TCP port is one of minato's own, to which no ExternalName and no URL may lead. own says that
+// the proxy itself has the address.
+func (p *Plan) Inner(at netip.AddrPort, own bool) bool {
+	a, port := at.Addr(), at.Port()
+	if statusPort(port) || p.inner.has(a, port) {
+		return true
+	}
+	return (own || p.nodes[a] || p.inner.has(a, 0)) &&
+		(targetPort(port) || p.inner.has(netip.Addr{}, port) || model.IsStreamTarget(p.snapshot.Controllers, port))
+}
+
+// refuseInner takes the name from a pool that leads to a port of minato.
+func (p *Pool) refuseInner() {
+	p.Problem = fmt.Sprintf("requests for %s get error 503, because %s is a port of minato itself; name another one",
+		p.Name, p.External)
+	p.External, p.Verdict = External{}, model.Reject
+}
