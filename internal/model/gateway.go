@@ -14,6 +14,7 @@ import (
 const (
 	GatewayController   = "minato.io/gateway" // spec.controllerName of its classes
 	DefaultGatewayClass = "minato"
+	GatewayManager      = "minato-gateway" // the label managed-by of the objects that it makes for Gateways
 )
 
 // The group and the kinds of the Gateway API.
@@ -184,7 +185,7 @@ type GatewayPort struct {
 	Protocol Protocol
 	Proxied  bool // it has HTTP, HTTPS or TLS listeners; otherwise the kernel forwards it
 	// Target is where the proxies listen for a Proxied port. Its only record is the targetPort of the Service in front.
-	// It is 0 while that Service has none in the reserved range, or has one that another port has too.
+	// It is 0 while that Service has none in the reserved range, or has lost it to another port.
 	Target uint16
 	Shares []Share // of the oldest route, unless the port is Proxied
 }

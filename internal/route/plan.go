@@ -126,10 +126,13 @@ func rulesOf(h *table.Host) []*table.Rule {
 	if h == nil {
 		return nil
 	}
-	if h.Server != nil { // its snippet may name pools
-		return append(slices.Clip(h.AllRules()), h.Server)
+	all := h.AllRules()
+	for _, part := range append(slices.Clip(h.Parts), h) {
+		if part.Server != nil { // its snippet may name pools
+			all = append(all, part.Server)
+		}
 	}
-	return h.AllRules()
+	return all
 }
 
 // count adds or subtracts the uses of rules. It adds the pools that appear or disappear to stale.

@@ -76,7 +76,8 @@ func Attributes(host *table.Host, r *table.Rule) []string {
 	var all []string
 	switch {
 	case r.Policy.Answer != nil, r.Passthrough: // whatever the protocol
-	case r.Policy.HTTPS == model.RedirectAlways, r.Policy.HTTPS == model.RedirectTLSHosts && host.TLS != nil:
+	case r.Policy.HTTPS == model.RedirectAlways, r.Policy.HTTPS == model.RedirectTLSHosts &&
+		host.TLS.For(r.Source.Namespace) != nil:
 		all = append(all, fmt.Sprint("http=", r.Controller.RedirectCode()))
 	case r.Policy.HTTPS == model.RedirectNever:
 		all = append(all, "http=served")

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -89,6 +90,11 @@ func (w *world) touchGateways() {
 		}
 	}
 	maps.Keys(w.Services.changed)(touch(gateway.KindService))
+	for name, old := range w.Slices.changed {
+		if s := cmp.Or(old, w.Slices.known[name]); s != nil && s.Slice.ManagedBy == model.GatewayManager {
+			touch(gateway.KindEndpoints)(s.Service)
+		}
+	}
 	maps.Keys(w.Secrets.changed)(touch(gateway.KindSecret))
 	maps.Keys(w.Namespaces.changed)(touch(gateway.KindNamespace))
 	maps.Keys(w.CAs.changes())(touch(gateway.KindConfigMap))
@@ -126,6 +132,13 @@ func (w *world) cluster() gateway.Cluster {
 				return &o.Service
 			}
 			return nil
+		},
+		Leads: func(front model.ServiceName, port uint16) bool {
+			r := w.services[front]
+			return r != nil && slices.ContainsFunc(r.slices, func(s *SliceObject) bool {
+				return s.Slice.ManagedBy == model.GatewayManager &&
+					slices.ContainsFunc(s.Slice.Backends, func(b model.Backend) bool { return b.Addr.Port() == port })
+			})
 		},
 		Certificate: func(name model.ObjectName) (*model.Certificate, string) {
 			if s := w.Secrets.known[name]; s != nil {

@@ -177,6 +177,8 @@ func (w *world) allowPassthrough(i *model.Ingress) {
 // joinCertificates gives an Ingress the certificates of its Secrets.
 func (w *world) joinCertificates(i *model.Ingress) {
 	unnamed := func(t model.IngressTLS) bool { return t.Secret == "" }
+	namesHost := func(r model.IngressRule) bool { return r.Host != "" }
+	hasDefault := len(w.Policy.DefaultSecret()) > 0 || i.Controller != nil && i.Controller.DefaultCertificate != nil
 	_, problem := w.defaultCertificate()
 	if c := i.Controller; c != nil && c.Flags.DefaultCertificate != (model.ObjectName{}) {
 		if problem = ""; c.DefaultCertificate == nil {
@@ -195,6 +197,9 @@ func (w *world) joinCertificates(i *model.Ingress) {
 		s := w.secret(name)
 		t.Certificate, t.ByName = s.Certificate, w.Secrets.known[name] == nil
 		switch {
+		case s.Certificate != nil && hasDefault && len(t.Hosts) == 0 && !slices.ContainsFunc(i.Rules, namesHost):
+			addHint(i, fmt.Sprintf("the certificate of --default-ssl-certificate comes before Secret %s, because the rules "+
+				"have no host; give them one", t.Secret))
 		case s.Certificate != nil || i.Passthrough: // with passthrough, the backend has a certificate
 		case s.Problem == missingSecret:
 			i.Warnings = append(i.Warnings, fmt.Sprintf("there is no Secret %s, so the default certificate is used; create it "+

@@ -43,12 +43,13 @@ func aliasKeys(i *model.Ingress, key string) (keys []string) {
 func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(string) []*model.Ingress) {
 	mainKey := hostKey(by.AliasedHost())
 	all := named(mainKey)
-	if !slices.Contains(keepOwner(newHost(mainKey), all), by) {
+	if mainKey == "" && !by.SharesHosts || !slices.Contains(keepOwner(newHost(mainKey), all), by) {
 		all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
 			return i.Name.Namespace != by.Name.Namespace
 		})
 	}
-	main := compileHost(mainKey, all, named) // it has rules of its own, so it is no alias
+	main := newHost(mainKey)
+	main.compile(all, named) // it has rules of its own, so it is no alias
 	h.ruled, h.ruleSet = true, main.ruleSet
 	for _, r := range h.all() {
 		r.MainHost = main.name

@@ -15,7 +15,7 @@ func (h *host) addTLS(i *model.Ingress) {
 		return
 	}
 	shown := h.passthrough == nil // otherwise, clients see that of the backend
-	tls := &table.TLS{Certificate: t.Certificate, Source: Ref(i.Name)}
+	tls := &table.TLS{Certificate: t.Certificate, Source: Ref(i.Name), Shared: i.SharesHosts, AnyHost: hasRules(i, "")}
 	if t.Secret != "" {
 		tls.Secret = i.Name.Namespace + "/" + t.Secret
 	}
@@ -24,12 +24,12 @@ func (h *host) addTLS(i *model.Ingress) {
 		h.problem(i.Name, "the certificate in Secret %s is for %s, so the default certificate is used; create the Secret "+
 			"again with a certificate for %s", t.Secret, strings.Join(c.Names, ", "), h.title())
 	}
-	switch {
-	case h.tls == nil:
-		h.tls = tls
-	case shown && h.tls.Secret != tls.Secret:
+	switch have := h.tls.For(i.Name.Namespace); {
+	case have == nil:
+		h.tls = h.tls.With(tls)
+	case shown && have.Secret != tls.Secret:
 		h.problem(i.Name, "the certificate of %s is that of the older %s; name the same Secret in both", h.title(),
-			h.tls.Source)
+			have.Source)
 	}
 }
 

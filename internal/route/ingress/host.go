@@ -17,15 +17,20 @@ type host struct {
 	tls   *table.TLS
 	ruleSet
 
-	backtracking int // number of paths that RE2 lacks
+	namespace    string // of the oldest Ingress with rules for it
+	backtracking int    // number of paths that RE2 lacks
+
+	// Of a part:
+	classRegex bool           // its class reads all paths as regular expressions
+	handshake  *model.HostTLS // that an older namespace has decided about; nil if there is none
 }
 
 func newHost(key string) *host { return &host{key: key, report: &report{name: patternOf(key).Name}} }
 
-// compileHost compiles a host from the Ingresses that name it, the oldest first. If two claim the same path, the older
+// compile compiles a host from the Ingresses that name it, the oldest first. If two claim the same path, the older
 // one gets it, and the other one has a problem. named returns the Ingresses of another host, for an alias.
-func compileHost(key string, all []*model.Ingress, named func(key string) []*model.Ingress) *host {
-	h := newHost(key)
+func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ingress) {
+	key := h.key
 	all = keepOwner(h, all)
 	canary := func(i *model.Ingress) bool { return i.Canary != nil }
 	claims := slices.DeleteFunc(slices.Clone(all), canary)
@@ -45,14 +50,13 @@ func compileHost(key string, all []*model.Ingress, named func(key string) []*mod
 		}
 	}
 	h.addSecurity(all)
-	return h
 }
 
 // finish returns the host for the table, and completes its report.
 func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
 	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
-		Server: h.server}
+		Server: h.server, Owner: h.namespace}
 	out.Unmatched = h.unmatched
 	var ordered []*table.Rule
 	for _, r := range h.all() {
@@ -73,7 +77,7 @@ func (h *host) finish() *table.Host {
 // addRules adds the rules and the certificate of a host that is no alias.
 func (h *host) addRules(claims []*model.Ingress) {
 	rules := h.claimedRules(claims)
-	regex := slices.ContainsFunc(rules, claimedRule.regex)
+	regex := h.classRegex || slices.ContainsFunc(rules, claimedRule.regex)
 	for _, r := range rules {
 		h.ruled = true
 		h.addPaths(r, regex)
@@ -150,15 +154,20 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 			continue
 		}
 		r.exempt()
-		switch have := h.add(r); {
-		case have == nil:
-		case have.Source == r.Source:
-			h.problem(i.Name, "%s path %q of %s appears twice, and the first one counts; delete the other", r.Type, p.Path,
-				h.title())
-		default:
-			h.problem(i.Name, "%s path %q of %s already belongs to the older %s; choose another host or path", r.Type,
-				p.Path, h.title(), have.Source)
-		}
+		h.claim(r)
+	}
+}
+
+// claim adds the rule for a path, or reports who has that path.
+func (h *host) claim(r *rule) {
+	switch have := h.add(r); {
+	case have == nil:
+	case have.Source == r.Source:
+		h.problem(r.of.Name, "%s path %q of %s appears twice, and the first one counts; delete the other", r.Type,
+			r.Written, h.title())
+	default:
+		h.problem(r.of.Name, "%s path %q of %s already belongs to the older %s; choose another host or path", r.Type,
+			r.Written, h.title(), have.Source)
 	}
 }
 
@@ -174,12 +183,16 @@ func (h *host) addDefault(i *model.Ingress) {
 	if i.Default == nil || !hasRules(i, h.key) {
 		return
 	}
-	h.ruled = true
+	r := newRule(i, *i.Default, h.name)
+	h.ruled, r.Default = true, true
+	h.setDefault(r)
+}
+
+func (h *host) setDefault(r *rule) {
 	if h.byDefault == nil {
-		h.byDefault = newRule(i, *i.Default, h.name)
-		h.byDefault.Default = true
-	} else if h.byDefault.of.Name != i.Name {
-		h.problem(i.Name, "the default backend of %s is that of the older %s; delete one of the two", h.title(),
+		h.byDefault = r
+	} else if h.byDefault.of != r.of {
+		h.problem(r.of.Name, "the default backend of %s is that of the older %s; delete one of the two", h.title(),
 			h.byDefault.Source)
 	}
 }
@@ -220,7 +233,7 @@ func (h *host) addSlashes(rules []claimedRule) {
 				continue
 			}
 			r := bareRule(claimed.ingress)
-			r.Type, r.Path, r.Written = model.PathExact, without, p.Path
+			r.Type, r.Path, r.Written, r.convenience = model.PathExact, without, p.Path, true
 			r.redirectToPath(path)
 			h.add(r)
 		}

@@ -19,6 +19,7 @@
 //	alias.go        the other names of a host
 //	canary.go       lets an Ingress share the requests of another one
 //	owner.go        the namespace that has a host
+//	part.go         keeps namespaces apart in the rules without a host
 //	certificate.go  the certificate of a host
 //	secure.go       client certificates, and TLS with backends
 //	passthrough.go  the hosts whose backends terminate TLS themselves
@@ -78,10 +79,10 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 		pattern := patternOf(key)
 		change := HostChange{Old: n.hosts.Get(pattern)}
 		if all := n.naming(key); len(all) > 0 {
-			h := compileHost(key, all, n.naming)
-			change.New = h.finish()
+			var r *report
+			change.New, r = n.compile(key, all)
 			change.New.DefaultCertificate = classCertificate(key, all)
-			n.hosts, n.reports = n.hosts.With(pattern, change.New), n.reports.Set(key, h.report)
+			n.hosts, n.reports = n.hosts.With(pattern, change.New), n.reports.Set(key, r)
 		} else {
 			n.hosts, n.reports = n.hosts.Without(pattern), n.reports.Delete(key)
 		}
@@ -89,6 +90,17 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 		hosts = append(hosts, change)
 	}
 	return &n, hosts
+}
+
+func (c *Compiled) compile(key string, all []*model.Ingress) (*table.Host, *report) {
+	if key == "" {
+		if groups := byNamespace(all); groups != nil {
+			return compileParts(all, groups)
+		}
+	}
+	h := newHost(key)
+	h.compile(all, c.naming)
+	return h.finish(), h.report
 }
 
 // updateClaims records which hosts the changed Ingresses name. It returns the keys of the hosts that may differ now.

@@ -11,7 +11,10 @@ import (
 // oldest Ingress that has rules for it. Rules without a host belong to nobody: each one only adds its paths.
 func keepOwner(h *host, all []*model.Ingress) []*model.Ingress {
 	owner := ownerOf(h.key, all)
-	if h.key == "" || owner == nil {
+	if owner == nil {
+		return all
+	}
+	if h.namespace = owner.Name.Namespace; h.key == "" {
 		return all
 	}
 	h.owner = owner.Name
@@ -32,7 +35,7 @@ func ownerOf(key string, all []*model.Ingress) *model.Ingress {
 	for _, alias := range []bool{false, true} {
 		rule := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
 		for _, i := range all {
-			if i.Canary == nil && slices.ContainsFunc(i.Rules, rule) {
+			if i.Canary == nil && (slices.ContainsFunc(i.Rules, rule) || key == "" && hasRules(i, key)) {
 				return i
 			}
 		}

@@ -38,14 +38,21 @@ func closedReason(p model.Protection, passthrough bool) string {
 // widened returns an expression that matches at least the paths of one that only nginx supports, such as one with a
 // look-ahead: all those that begin with its first plain characters.
 func widened(written string) *regexp.Regexp {
+	return regexp.MustCompile("(?i)^" + regexp.QuoteMeta(plainBeginning(written)))
+}
+
+// plainBeginning returns the characters with which every match of an expression begins.
+func plainBeginning(written string) string {
 	end := strings.IndexAny(written, `\.+*?()|[]{}^$`)
 	switch {
-	case end < 1 || hasAlternatives(written):
+	case end < 0:
+		end = len(written)
+	case end == 0 || hasAlternatives(written):
 		end = 0
 	case strings.Contains("*?{", written[end:end+1]): // the character before it may be missing
 		end = strings.LastIndexByte(written[:end-1], '/') + 1
 	}
-	return regexp.MustCompile("(?i)^" + regexp.QuoteMeta(strings.ToValidUTF8(written[:end], "")))
+	return strings.ToValidUTF8(written[:end], "")
 }
 
 // hasAlternatives reports whether an expression may have a "|" outside of all groups.

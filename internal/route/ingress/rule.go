@@ -13,8 +13,9 @@ import (
 // rule is a rule of the table while it is compiled.
 type rule struct {
 	table.Rule
-	of         *model.Ingress
-	protection model.Protection // that minato cannot give; only close sets it
+	of          *model.Ingress
+	protection  model.Protection // that minato cannot give; only close sets it
+	convenience bool             // nobody has written it: it only adds a slash
 }
 
 // hsts is the value that ingress-nginx sends. Browsers ignore it if they do not trust the certificate.

@@ -25,8 +25,12 @@ func (h *host) addSecurity(all []*model.Ingress) {
 		return i.Policy.TLS == nil || !slices.ContainsFunc(i.Rules, named) && (len(i.Rules) > 0 || h.key != "")
 	})
 	for _, i := range all {
-		if i.Canary == nil && h.reachesAll(i) {
-			t.Suites = cmp.Or(t.Suites, i.Policy.TLS.Suites)
+		switch suites := i.Policy.TLS.Suites; {
+		case i.Canary != nil || suites == 0:
+		case h.handshake != nil && h.handshake.Suites != suites:
+			h.problem(i.Name, "annotation ssl-ciphers has no effect, because another namespace has older %s", h.title())
+		default:
+			t.Suites = cmp.Or(t.Suites, suites)
 		}
 	}
 	t.Clients = cmp.Or(t.Clients, h.clientAuth(all))
@@ -38,18 +42,14 @@ func (h *host) addSecurity(all []*model.Ingress) {
 	}
 }
 
-func (h *host) reachesAll(i *model.Ingress) bool {
-	return h.name != "" || !slices.ContainsFunc(h.all(), func(r *rule) bool { return !h.reaches(i, r) })
-}
-
 // clientAuth returns the settings for the client certificates of the host; nil if it has none.
 func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 	var by *model.Ingress
 	for _, i := range all {
 		switch a := i.Policy.TLS.Clients; {
 		case a == nil:
-		case !h.reachesAll(i):
-			h.closeWhere(i, "other namespaces have rules without a host too", func(r *rule) bool { return h.reaches(i, r) })
+		case h.handshake != nil && !h.handshake.Clients.Asks():
+			h.closeWhere(i, "other namespaces have rules without a host too", func(*rule) bool { return true })
 		case chosen == nil:
 			chosen, by = a, i
 		case a.Equal(*chosen):
@@ -128,7 +128,7 @@ const unnamedBackend = "upstream_balancer"
 // its Ingress lacks comes from the oldest Ingress of the host that has CAs.
 func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok bool) {
 	shared := slices.IndexFunc(all, func(i *model.Ingress) bool {
-		return i.Policy.TLS.Backends != nil && i.Policy.TLS.Backends.Authorities != nil && h.reaches(i, r) &&
+		return i.Policy.TLS.Backends != nil && i.Policy.TLS.Backends.Authorities != nil &&
 			(i.Controller == nil || !i.Controller.TLS.OwnPathsOnly)
 	})
 	if ok = shared >= 0; ok {

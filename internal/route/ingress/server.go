@@ -10,12 +10,6 @@ import (
 // This file has the annotations that ingress-nginx writes into the server block of a host. They count for the paths of
 // all its Ingresses.
 
-// reaches reports whether the settings that an Ingress makes for the host count for a rule. Rules without a host are
-// open to all namespaces, so there a namespace decides for others only where that is expected.
-func (h *host) reaches(i *model.Ingress, r *rule) bool {
-	return h.name != "" || i.SharesHosts || i.Adopted && r.of.Adopted || i.Name.Namespace == r.Source.Namespace
-}
-
 // closeHost extends protection of a whole host, such as client certificates, to its other rules. Of a canary,
 // ingress-nginx ignores snippets, but not certificates.
 func (h *host) closeHost(i *model.Ingress) {
@@ -28,7 +22,7 @@ func (h *host) closeHost(i *model.Ingress) {
 	}
 	for _, r := range h.all() {
 		secure := r.Pool().Upstream.Protocol.TLS() && !r.Passthrough
-		if !r.Closed() && h.reaches(i, r) && (whole || secure) {
+		if !r.Closed() && (whole || secure) {
 			r.close(model.Protection{Annotations: i.Protection.Annotations, Hosts: whole, From: i.Name})
 		}
 	}
@@ -40,7 +34,7 @@ func (h *host) addAppRoot(rules []claimedRule) {
 	var by *model.Ingress
 	var longest string
 	for n, claimed := range rules {
-		if claimed.ingress.Policy.AppRoot == "" || claimed.To != "" || root != nil && !h.reaches(claimed.ingress, root) {
+		if claimed.ingress.Policy.AppRoot == "" || claimed.To != "" {
 			continue
 		}
 		if n == 0 { // the oldest Ingress needs no path
@@ -56,7 +50,7 @@ func (h *host) addAppRoot(rules []claimedRule) {
 		return
 	}
 	for _, r := range h.paths {
-		if r.Backtracking != nil && h.reaches(by, r) { // it may be the rule for "/"
+		if r.Backtracking != nil { // it may be the rule for "/"
 			r.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy.AppRoot })
 		}
 	}

@@ -38,8 +38,8 @@ func (h *host) addSnippets(rules []claimedRule) {
 	servers := map[serverKey]*table.Rule{}
 	serverOf := func(r *rule) *table.Rule {
 		key := serverKey{class: r.of.Controller}
-		if n := slices.IndexFunc(with, func(i *model.Ingress) bool { return h.reaches(i, r) }); n >= 0 {
-			key.oldest = with[n]
+		if len(with) > 0 {
+			key.oldest = with[0]
 		}
 		if own := r.of.Server.Snippet; own != nil && (key.oldest == nil || own.Written != key.oldest.Server.Snippet.Written) {
 			key.own = r.of
@@ -68,7 +68,6 @@ func (h *host) addSnippets(rules []claimedRule) {
 		} else if first.Policy.Snippet != p.Snippet {
 			r.inheritLike(first)
 		}
-		r.Scope = h.scope(r.of)
 	}
 	closed := func(r claimedRule) bool {
 		return r.ingress.Protection.Hosts || len(r.ingress.Protection.Controller) > 0
@@ -77,14 +76,6 @@ func (h *host) addSnippets(rules []claimedRule) {
 		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))
 	}
 	h.closePassthrough()
-}
-
-// scope keeps rewrites within a namespace where namespaces do not decide for each other: see reaches.
-func (h *host) scope(i *model.Ingress) string {
-	if h.name != "" || i.SharesHosts || i.Adopted {
-		return ""
-	}
-	return i.Name.Namespace
 }
 
 // newServer returns the rule that stands for a server block; nil if it has no directives.
@@ -109,7 +100,7 @@ func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
 		return nil
 	}
 	r := bareRule(cmp.Or(key.oldest, of))
-	r.Policy, r.Scope = &model.RoutePolicy{HTTPS: model.RedirectNever, Snippet: s}, h.scope(r.of)
+	r.Policy = &model.RoutePolicy{HTTPS: model.RedirectNever, Snippet: s}
 	return r.finish(h.name)
 }
 

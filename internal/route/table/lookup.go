@@ -2,6 +2,7 @@ package table
 
 import (
 	"cmp"
+	"slices"
 
 	"minato/internal/model"
 )
@@ -37,7 +38,7 @@ type Result struct {
 	Unmatched *Rule          // of the host; counts only without a Rule
 	Security  *model.HostTLS // of the host, also without a Rule; may be nil
 
-	hasTLS bool // the host of Rule has TLS, or a more specific one for the same name does
+	hasTLS bool // the namespace of Rule has TLS for its host, or for a more specific one with the same name
 }
 
 // RedirectsToHTTPS reports whether the request is redirected if the client has used plain HTTP.
@@ -104,8 +105,17 @@ func (l *Listener) TakesStreams() bool { return l.Of != nil && l.Of.Protocol == 
 
 // match finds the rule for one reading of a path.
 func (l *Listener) match(name, path string, sent Path, value Variables) (found Result) {
+	var room [3]*TLS // of the name, its wildcard and every name
+	secured := room[:0]
 	l.Hosts.find(name, func(h *Host) bool {
-		found.Rule, found.hasTLS = h.Rules.first(path, value), found.hasTLS || h.TLS != nil
+		if h.TLS != nil {
+			secured = append(secured, h.TLS)
+		}
+		if h.Parts != nil {
+			h = h.partFor(sent.Match, value)
+		}
+		found.Rule = h.Rules.first(path, value)
+		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.For(h.Owner) != nil })
 		found.Security, found.Unmatched = h.Security, h.Unmatched
 		if found.Rule.runs() || found.Rule == nil && h.Server != nil {
 			found.Snippets = cmp.Or(found.Rule, h.Server)
@@ -144,12 +154,26 @@ func (p *Port) Serves(name string) bool {
 	return h != nil && h.Name != ""
 }
 
-// HostTLS returns the TLS of the most specific host for a server name that has one; nil if there is none.
-func (p *Port) HostTLS(sni string) *TLS {
-	if h := p.host(sni, func(h *Host) bool { return h.TLS != nil }); h != nil {
-		return h.TLS
-	}
-	return nil
+// HostTLS returns the TLS of the most specific host for a server name; nil if there is none. Only the namespace that
+// gets the requests for the name has a say. But any rule without a host can stand in for a missing default certificate.
+func (p *Port) HostTLS(sni string) (found *TLS) {
+	ruling, noDefault := p.Host(sni), p.DefaultCertificate(sni) == nil
+	p.host(sni, func(h *Host) bool {
+		switch {
+		case h.Name == "" && !noDefault:
+		case ruling == nil:
+			found = h.TLS
+		default:
+			found = h.TLS.For(ruling.Owner)
+			for t := h.TLS; t != nil && found == nil && noDefault; t = t.Next {
+				if h.Name == "" || ruling.Name == "" && t.AnyHost {
+					found = t
+				}
+			}
+		}
+		return found != nil
+	})
+	return found
 }
 
 // Certificate returns the certificate for a server name: that of its host, or else that of its listener. It returns nil

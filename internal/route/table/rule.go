@@ -15,7 +15,7 @@ type Rule struct {
 	Index    int    // in spec.rules of a route
 	Host     string // the Name of its host
 	MainHost string // the host of which Host is an alias; empty if it is none
-	Rank     Rank   // only for the compiler of routes
+	Rank     Rank   // only for routes, and for the Parts of a host
 	Written  string // the path as Source has it
 	Default  bool   // it is for the requests that match no other rule of its host, and is shown so
 	// Passthrough says that the rule is for whole TLS connections, and not for requests.
@@ -40,8 +40,7 @@ type Rule struct {
 
 	// Server stands for the server block around the rule, if its Policy.Snippet has steps or locations; nil otherwise.
 	Server *Rule
-	Scope  string // a rewrite leads only to rules with the same one
-	Run    *Run   // only in the copy of a rule that Lookup returns after snippets have run
+	Run    *Run // only in the copy of a rule that Lookup returns after snippets have run
 
 	Backends []Backend // empty if Policy has an Answer
 	Mirrors  []Mirror  // beside those of Policy

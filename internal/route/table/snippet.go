@@ -38,7 +38,7 @@ func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables
 		r.server = matched.Server
 	}
 	first := cmp.Or(matched, r.server)
-	out, err := r.serve(func(name string) string { return r.value(request, name) }, first)
+	out, err := r.serve(func(name string) string { return r.value(request, name) })
 	switch {
 	case errors.Is(err, ErrPath):
 		return first.refusal(400, "Bad Request", "The path is ambiguous.")
@@ -48,7 +48,7 @@ func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables
 	return out
 }
 
-func (r *runner) serve(value Variables, first *Rule) (*Rule, error) {
+func (r *runner) serve(value Variables) (*Rule, error) {
 	var locations []model.SnippetLocation
 	if r.server != nil {
 		s := r.server.Policy.Snippet
@@ -69,8 +69,6 @@ func (r *runner) serve(value Variables, first *Rule) (*Rule, error) {
 		}
 		var out *Rule
 		switch r.rule = to.rule; {
-		case to.rule != nil && to.rule.Scope != first.Scope:
-			return nil, nil
 		case to.rule != nil:
 			out, err = r.enterRule(value)
 		case to.location != nil:

@@ -14,6 +14,7 @@
 //	table.go       ports, listeners and hosts
 //	lookup.go      finds the rule for a request, and the certificate for a connection
 //	hosts.go       finds names and wildcards
+//	part.go        chooses among the namespaces of a host
 //	rule.go        what happens to the requests of a rule
 //	match.go       which requests a rule is for
 //	index.go       finds the first rule that matches, without trying all
@@ -92,6 +93,11 @@ type Listener struct {
 type Host struct {
 	Pattern
 	Rules Rules
+	// Owner is the namespace that decides about the connections for the host; empty if it has no rules of Ingresses.
+	Owner string
+	// Parts has a host for each namespace, if several have rules here. One of them decides alone about a request, and
+	// Rules only lists the rules of all.
+	Parts []*Host
 	// Server is Rule.Server for the requests that match none of Rules; nil if there are no snippets for them.
 	Server *Rule
 	// FallThrough lets the less specific hosts of the same listener have the requests that match none of Rules.
@@ -120,6 +126,27 @@ type TLS struct {
 	Certificate *model.Certificate // nil: that of the listener
 	Secret      string             // namespace and name; empty if none is named
 	Source      ObjectRef
+	Shared      bool // it also counts for the rules of other namespaces
+	AnyHost     bool // its source has rules for every host
+	Next        *TLS // that of another namespace for the same host; nil if there is none
+}
+
+// For returns the entry that counts for the rules of a namespace; nil if none does. t may be nil.
+func (t *TLS) For(namespace string) *TLS {
+	for t != nil && !t.Shared && t.Source.Namespace != namespace {
+		t = t.Next
+	}
+	return t
+}
+
+// With returns the entries of t, which may be nil, and then those of next.
+func (t *TLS) With(next *TLS) *TLS {
+	if t == nil {
+		return next
+	}
+	first := *t
+	first.Next = t.Next.With(next)
+	return &first
 }
 
 // ObjectRef names the API object that a part of the table was compiled from.

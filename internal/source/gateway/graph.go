@@ -12,6 +12,7 @@ import (
 // The kinds outside of the Gateway API that joins look at. Graph.Touch must be told about their changes.
 const (
 	KindService   = "Service"
+	KindEndpoints = "Endpoints" // all EndpointSlices of a Service
 	KindSecret    = "Secret"
 	KindConfigMap = "ConfigMap"
 	KindNamespace = "Namespace"
@@ -19,7 +20,8 @@ const (
 
 // Cluster gives a Graph the objects outside of the Gateway API, and says which classes it serves.
 type Cluster struct {
-	Service     func(model.ServiceName) *model.Service // nil if there is none; it needs no endpoints
+	Service     func(model.ServiceName) *model.Service          // nil if there is none; it needs no endpoints
+	Leads       func(front model.ServiceName, port uint16) bool // whether it has an endpoint with the port
 	Certificate func(secret model.ObjectName) (c *model.Certificate, problem string)
 	CAs         func(configMap model.ObjectName) (der [][]byte, problem string)
 	Labels      func(namespace string) map[string]string

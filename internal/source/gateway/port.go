@@ -36,14 +36,24 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 		if p.Target == 0 {
 			continue
 		}
-		// Nobody gets a contested port. If one did, editing a Service could take the connections of another Gateway.
 		claim := named(claimsOf, "", strconv.Itoa(int(p.Target)))
-		if claimed = append(claimed, claim); uses[p.Target] > 1 ||
-			slices.ContainsFunc(j.all(claim), func(v *vertex) bool { return v != j.vertex }) {
+		if claimed = append(claimed, claim); uses[p.Target] > 1 || !j.wins(claim, p.Target) {
 			g.Ports[i].Target = 0
 		}
 	}
 	return claimed
+}
+
+// wins reports whether the Gateway gets a target port. Any namespace can edit the Service of its own Gateway, so a
+// contested port stays with the only Service whose endpoints have it: minato writes those. Otherwise nobody gets it.
+func (j *join) wins(claim model.ObjectRef, port uint16) bool {
+	leads := func(v *vertex) bool {
+		front := model.FrontOf(v.Ref.ObjectName)
+		j.read(model.ObjectRef{Kind: KindEndpoints, ObjectName: front})
+		return j.Leads(front, port)
+	}
+	rivals := slices.DeleteFunc(j.all(claim), func(v *vertex) bool { return v == j.vertex })
+	return len(rivals) == 0 || leads(j.vertex) && !slices.ContainsFunc(rivals, leads)
 }
 
 // target returns the targetPort that the Service in front has for a port; 0 if it has no valid one.

@@ -24,7 +24,7 @@ import (
 
 const (
 	// manager is the field manager, and the value of the labels managed-by.
-	manager = "minato-gateway"
+	manager = model.GatewayManager
 	// These annotations list the keys that were set for the Gateway, so that they can be removed again.
 	labelsAnnotation      = "minato.io/gateway-labels"
 	annotationsAnnotation = "minato.io/gateway-annotations"
