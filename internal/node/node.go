@@ -40,6 +40,7 @@ import (
 	"minato/internal/proxy"
 	"minato/internal/proxy/spool"
 	"minato/internal/route"
+	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
 )
@@ -99,15 +100,19 @@ type LoadBalancer struct {
 // Ingress configures the HTTP proxy.
 type Ingress struct {
 	route.Settings
-	Domain          string        // of the cluster
-	CertificateFile string        // for names that have no other certificate, see proxy.DefaultCertificate
-	Shared          bool          // other programs listen in the namespace too, and may have ports 80 and 443
-	FrontPorts      route.Ports   // the proxy also listens there, for the Service in front of it; zero: it does not
-	OnChange        func()        // called when the proxy has begun or ceased to listen; must not block
-	Grace           time.Duration // see proxy.Config
-	Pod             *proxy.Pod    // the same
-	Spool           *spool.Store  // the same
+	Domain          string            // of the cluster
+	CertificateFile string            // for names that have no other certificate, see proxy.DefaultCertificate
+	Shared          bool              // other programs listen in the namespace too, and may have ports 80 and 443
+	FrontPorts      route.Ports       // the proxy also listens there, for the Service in front of it; zero: it does not
+	OnChange        func()            // called when the proxy has begun or ceased to listen; must not block
+	Grace           time.Duration     // see proxy.Config
+	Pod             *proxy.Pod        // the same
+	Spool           *spool.Store      // the same
+	Budget          *connlimit.Budget // the same
 }
+
+// BaseMemory is what an agent or a pod needs in a small cluster. The clients of its proxy may use the rest.
+const BaseMemory = 64 << 20
 
 // Node is the Service layer of one node. Its methods may be called from any goroutine.
 type Node struct {
@@ -297,7 +302,7 @@ func (n *Node) openIngress() error {
 	}
 	n.ingress, err = proxy.New(proxy.Config{Settings: i.Settings, Netns: n.netns, Sockets: n.cfg.Sockets,
 		Addrs: n.cfg.Node.Addrs, Shared: i.Shared, Front: i.FrontPorts, Default: certificate, Log: n.cfg.Log,
-		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, Pod: i.Pod, Spool: i.Spool})
+		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, Pod: i.Pod, Spool: i.Spool, Budget: i.Budget})
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"minato/internal/proxy/wire"
 	"minato/internal/route"
 	"minato/internal/route/table"
+	"minato/internal/sys/connlimit"
 )
 
 // acceptor takes the connections of clients, and gives each to an engine. There is one for the shared address, and one
@@ -61,7 +62,9 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 		switch errno, _ := errors.AsType[syscall.Errno](err); {
 		case err == nil:
 			a.unopened.Add(1)
-			a.served.Go(func() { a.serve(a.server.counted(c, a.controller()), secure) })
+			limited, _ := c.(*connlimit.TCPConn)
+			limited.Rest(time.Now()) // as in nginx, it is idle until its first request
+			a.served.Go(func() { a.serve(a.server.counted(c, a.controller()), limited, secure) })
 		case errno.Temporary(): // such as too many open files
 			time.Sleep(10 * time.Millisecond)
 		default:
@@ -72,7 +75,7 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 }
 
 // serve takes a connection through its layers, and returns when it has ended or belongs to net/http.
-func (a *acceptor) serve(socket net.Conn, secure bool) {
+func (a *acceptor) serve(socket net.Conn, limited *connlimit.TCPConn, secure bool) {
 	closeSocket := func() { socket.Close() }
 	keep := context.AfterFunc(a.opening, closeSocket)
 	c, err := a.open(socket, secure)
@@ -82,6 +85,7 @@ func (a *acceptor) serve(socket net.Conn, secure bool) {
 		a.unopened.Done()
 		return
 	}
+	c.about.Limited, c.about.HTTP2 = limited, c.http2
 	if c.passthrough == nil && (c.http2 || a.server.cfg.Engine == route.EngineStandard) {
 		c.engines.standard.Add(c.Conn, c.about, c.http2)
 		a.unopened.Done()

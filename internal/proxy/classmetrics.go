@@ -17,6 +17,7 @@ import (
 	"minato/internal/proxy/record"
 	"minato/internal/route"
 	"minato/internal/route/table"
+	"minato/internal/sys/connlimit"
 	"minato/internal/sys/version"
 )
 
@@ -217,22 +218,11 @@ func sendCertificate(out chan<- prometheus.Metric, host string, secret model.Obj
 
 // counted returns a socket that counts as a connection of a class until it is closed. The class may be nil.
 func (s *Server) counted(socket net.Conn, class *model.Controller) net.Conn {
-	tcp, is := socket.(*net.TCPConn)
+	tcp, is := socket.(connlimit.Socket)
 	if class == nil || !class.Flags.Metrics.Enabled || !is {
 		return socket
 	}
-	c := &classConn{TCPConn: tcp, class: s.chain.Metrics.Classes.Of(class)}
-	c.class.Accepted.Add(1)
-	return c
-}
-
-type classConn struct {
-	*net.TCPConn
-	class *record.Class
-	once  sync.Once
-}
-
-func (c *classConn) Close() error {
-	c.once.Do(func() { c.class.Closed.Add(1) })
-	return c.TCPConn.Close()
+	counts := s.chain.Metrics.Classes.Of(class)
+	counts.Accepted.Add(1)
+	return connlimit.OnClose(tcp, func() { counts.Closed.Add(1) })
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // metrics returns the counters and the numbers of observations, by name and labels.
-func metrics(t testing.TB, s *Server) map[string]float64 {
+func metrics(t testing.TB, s prometheus.Collector) map[string]float64 {
 	t.Helper()
 	r := prometheus.NewRegistry()
 	r.MustRegister(s)

@@ -41,6 +41,7 @@ import (
 	"minato/internal/proxy/stream"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
+	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
 )
@@ -56,12 +57,13 @@ type Config struct {
 	Domain  string        // of the cluster, for the names of Services in auth-url and mirror-target
 	// other programs listen in the namespace too: where one has a port, the Server takes that of Front, or else a free one
 	Shared    bool
-	Default   *tls.Certificate // for names that have no other
-	Log       *slog.Logger     // nil: slog.Default()
-	LogWriter io.Writer        // takes whole lines of the access log, from several goroutines; nil: standard output
-	OnChange  func()           // called when it has begun or ceased to listen; may be nil, must not block
-	Spool     *spool.Store     // of the process, for buffered requests; nil: one in os.TempDir()
-	Pod       *Pod             // nil: it runs in the namespace of a node
+	Default   *tls.Certificate  // for names that have no other
+	Log       *slog.Logger      // nil: slog.Default()
+	LogWriter io.Writer         // takes whole lines of the access log, from several goroutines; nil: standard output
+	OnChange  func()            // called when it has begun or ceased to listen; may be nil, must not block
+	Spool     *spool.Store      // of the process, for buffered requests; nil: one in os.TempDir()
+	Budget    *connlimit.Budget // of the process; nil: the Server has it alone
+	Pod       *Pod              // nil: it runs in the namespace of a node
 
 	Timeouts Timeouts      // zero: those of ingress-nginx
 	Grace    time.Duration // for requests and WebSockets when Run ends; 0: 2 s. A minute where a successor has the ports
@@ -94,8 +96,11 @@ func (c *Config) defaults() error {
 	if c.Log == nil {
 		c.Log = slog.Default()
 	}
+	if c.Budget == nil {
+		c.Budget = connlimit.New(c.Log, 0).Budget
+	}
 	if c.Spool == nil {
-		c.Spool = spool.New(os.TempDir(), spool.Limits{}, c.Log)
+		c.Spool = spool.New(os.TempDir(), spool.Limits{Files: c.Budget.Spare}, c.Log)
 	}
 	if c.LogWriter == nil {
 		c.LogWriter = os.Stdout
@@ -170,12 +175,11 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.Empty())}
 	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
 	dialer := &upstream.Dialer{Netns: cfg.Netns, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
-		Standard: cfg.Engine == route.EngineStandard}
+		Standard: cfg.Engine == route.EngineStandard, Budget: cfg.Budget}
 	dialer.Names = &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Addrs: cfg.Addrs, Plan: s.Plan, Own: s.own,
 		LeadsHere: s.leadsHere}
 	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,
-		Spool:   cfg.Spool,
-		Names:   dialer.Names,
+		Spool: cfg.Spool, Budget: cfg.Budget, Names: dialer.Names,
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
 	s.streams = newStreams(s)

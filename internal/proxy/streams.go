@@ -18,7 +18,7 @@ import (
 func newStreams(s *Server) *stream.Server {
 	return stream.New(stream.Config{Netns: s.cfg.Netns, Sockets: s.cfg.Sockets, Addrs: s.cfg.Addrs,
 		Connect: s.cfg.Timeouts.Connect, Admit: s.admitsStream, ReadProxyHeader: readStreamHeader,
-		External: s.chain.Names.External, OnChange: s.cfg.OnChange, Log: s.cfg.Log,
+		External: s.chain.Names.External, Budget: s.cfg.Budget, OnChange: s.cfg.OnChange, Log: s.cfg.Log,
 		Target: func(to *route.Stream) uint16 {
 			return model.StreamTarget(s.newest.Load().Controllers, to.Class.Class, to.Stream, s.cfg.Pod != nil)
 		}})

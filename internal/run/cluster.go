@@ -188,7 +188,8 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxy
 		DNS:     n.DNS, LoadBalancer: &node.LoadBalancer{Alone: u.cfg.Host, SessionChanged: events.RecordSession,
 			IsNode: NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNode},
 		Ingress: &node.Ingress{Settings: u.cfg.Ingress, Shared: u.cfg.Host, OnChange: proxyChanged, Spool: u.spool,
-			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain},
+			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain,
+			Budget: u.limits.Budget},
 	}
 	if n.Heartbeat != nil {
 		c.Metrics = append(c.Metrics, n.Heartbeat)

@@ -109,7 +109,8 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		return nil, err
 	}
 	u := &up{inst: inst, cfg: cfg, opt: opt, Progress: progress.To(opt.Progress), builder: source.NewBuilder(),
-		board: new(status.Board), limits: connlimit.New(opt.Log), spool: spool.New(inst.StateDir, spool.Limits{}, opt.Log)}
+		board: new(status.Board), limits: connlimit.New(opt.Log, baseMemory)}
+	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.Spare}, opt.Log)
 	u.Say("minato: instance %s, %s, state in %s", inst.Name, plural.Of(len(cfg.Nodes), "node"), inst.StateDir)
 	unlock, replaced, err := u.acquire(ctx)
 	if err != nil {
@@ -200,3 +201,6 @@ func (u *up) start() error {
 	u.Run("certificates", u.followCertificates)
 	return u.succeed()
 }
+
+// baseMemory is what the API, the controllers and containerd need. The clients of the proxies may use the rest.
+const baseMemory = 384 << 20

@@ -50,7 +50,8 @@ func dashboardCommand(o *Options) *cobra.Command {
 			}
 			server := http.Server{Handler: http.StripPrefix(secret, page), ReadHeaderTimeout: 10 * time.Second,
 				IdleTimeout: 2 * time.Minute}
-			return fmt.Errorf("serve the page: %w", server.Serve(connlimit.New(slog.Default()).Listener("dashboard", l)))
+			limited := connlimit.New(slog.Default(), 0).Listener("dashboard", l)
+			return fmt.Errorf("serve the page: %w", server.Serve(limited))
 		},
 	}
 	c.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "address and port of the page; with port 0, any free port")

@@ -19,6 +19,7 @@ import (
 	"minato/internal/proxy/spool"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route"
+	"minato/internal/sys/connlimit"
 )
 
 // requestFilters run in this order, until one of them has answered. As in nginx, the answers that need no backend come
@@ -28,6 +29,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 	checkSyntax,     // syntax.go
 	stopLoop,        // loop.go
 	findRule,        // rule.go
+	claimRoom,       // budget.go
 	redirectRoot,    // answer.go
 	answerPreflight, // cors.go
 	giveAnswer,      // answer.go
@@ -70,6 +72,7 @@ type Config struct {
 	Mark    string        // see LoopMark
 	Silence time.Duration // how long a client may pause within a body
 	Spool   *spool.Store
+	Budget  *connlimit.Budget
 	Metrics *record.Metrics
 	Access  record.Log
 	Log     *slog.Logger
@@ -89,6 +92,7 @@ type Chain struct {
 	limiters  limiters
 	answers   upstream.AnswerCache
 	mirrors   mirrors
+	windows   windows
 	encoders  compress.Encoders
 	exchanges sync.Pool
 }
@@ -97,12 +101,16 @@ type Chain struct {
 func New(cfg Config) *Chain {
 	c := &Chain{Config: cfg, httpPort: strconv.Itoa(int(cfg.Ports.HTTP)), httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS))}
 	c.mirrors = mirrors{life: cfg.Names.Dialer.Life, log: cfg.Log, copies: map[*upstream.Pool]int{}}
+	c.windows.byConn = map[*message.Conn]window{}
 	c.exchanges.New = func() any { return newExchange(c) }
 	return c
 }
 
 // Serve is for message.Handler.
 func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.Responder) {
+	if !in.Conn.Limited.Use() {
+		return
+	}
 	x := c.begin(ctx, in, client)
 	defer x.end()
 	for _, filter := range &requestFilters {
@@ -110,6 +118,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 			break
 		}
 	}
+	claimRoom(x) // if a filter has answered before it
 	for _, filter := range &responseFilters {
 		filter(x)
 	}
@@ -117,6 +126,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 		return
 	}
 	var err error
+	x.response.Flush = x.flush
 	if x.sent, err = client.Respond(&x.response); err != nil {
 		x.debug("ingress: response cut off", err)
 	}

@@ -17,6 +17,7 @@ import (
 	"minato/internal/proxy/spool"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route/table"
+	"minato/internal/sys/connlimit"
 )
 
 // exchange is one request on its way. It belongs to the goroutine that serves it, and is used again afterwards.
@@ -41,6 +42,9 @@ type exchange struct {
 
 	clients *model.ClientAuth // of the host; may be nil
 	verdict *message.Verdict  // nil unless the client has shown a certificate that the host asks for
+
+	claim                    connlimit.Claim
+	claimed, flush, inWindow bool // see budget.go
 
 	release    func()         // of the limiter; may be nil
 	authHeader message.Header // of the answer from the server of auth-url
@@ -103,6 +107,9 @@ func (x *exchange) end() {
 		r.Backend = x.call.Endpoint.Addr
 		x.call.End()
 	}
+	if x.claim.Release(); x.inWindow {
+		c.windows.close(x.in.Conn)
+	}
 	if x.rule != nil {
 		r.Source = x.rule.Source
 	}
@@ -110,6 +117,7 @@ func (x *exchange) end() {
 		r.Gateway = x.gateway.Name
 	}
 	r.Duration = time.Since(x.start)
+	x.in.Conn.Limited.Rest(x.start.Add(r.Duration))
 	if c.Access.Format != "" && !x.policy.Unlogged {
 		c.Access.Write(x.in, x.client, x.requestID(), &r)
 	}

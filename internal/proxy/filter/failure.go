@@ -8,6 +8,7 @@ import (
 
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/upstream"
+	"minato/internal/sys/connlimit"
 )
 
 // fail answers when there is no response of a backend.
@@ -19,6 +20,8 @@ func (x *exchange) fail(err error) bool {
 		return x.failBody(failure)
 	case x.ctx.Err() != nil:
 		return x.drop(0) // nobody is there to read an answer
+	case errors.Is(err, connlimit.ErrNoRoom):
+		return x.overloaded()
 	case x.failure != 0:
 		return x.refuse(x.failure, "The backend has failed, and so has the default backend.")
 	case errors.Is(err, upstream.ErrNoBackend) && x.class != nil && x.rule.Default &&

@@ -15,14 +15,14 @@ import (
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route/table"
+	"minato/internal/sys/connlimit"
 )
 
 // Limits for copies of requests. A mirror that is slow misses requests, so that nobody waits for it.
 const (
-	maxCopies     = 64       // on their way to the mirror of an Ingress
-	maxPoolCopies = 256      // to that of a route
-	maxCopiedBody = 1 << 20  // ingress-nginx accepts no larger bodies by default
-	maxCopyMemory = 64 << 20 // for the bodies of all copies
+	maxCopies     = 64      // on their way to the mirror of an Ingress
+	maxPoolCopies = 256     // to that of a route
+	maxCopiedBody = 1 << 20 // ingress-nginx accepts no larger bodies by default
 )
 
 var errNotCopied = errors.New("the mirror is too slow, or the body is too large")
@@ -35,27 +35,29 @@ type mirrors struct {
 
 	mu     sync.Mutex
 	copies map[*upstream.Pool]int
-	memory int64 // for their bodies
 }
 
-// begin counts a copy with a body of this size at most.
-func (m *mirrors) begin(pool *upstream.Pool, size int64, limit int) error {
+// begin counts a copy. It is for no client, because it goes on when its request has ended.
+func (m *mirrors) begin(x *exchange, c *requestCopy, limit int) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if size > maxCopiedBody || m.memory+size > maxCopyMemory || m.copies[pool] >= limit {
+	if c.size > maxCopiedBody || m.copies[c.pool] >= limit {
 		return errNotCopied
 	}
-	m.copies[pool]++
-	m.memory += size
+	var ok bool
+	if c.claim, ok = x.chain.Budget.Take(connlimit.Holder{Namespace: x.rule.Source.Namespace}, 2*c.size); !ok {
+		return connlimit.ErrNoRoom
+	}
+	m.copies[c.pool]++
 	return nil
 }
 
-func (m *mirrors) end(pool *upstream.Pool, size int64) {
+func (m *mirrors) end(c *requestCopy) {
+	c.claim.Release()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.memory -= size
-	if m.copies[pool]--; m.copies[pool] == 0 {
-		delete(m.copies, pool)
+	if m.copies[c.pool]--; m.copies[c.pool] == 0 {
+		delete(m.copies, c.pool)
 	}
 }
 
@@ -105,7 +107,7 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 			c.size = maxCopiedBody
 		}
 	}
-	if err := c.mirrors.begin(c.pool, c.size, limit); err != nil {
+	if err := c.mirrors.begin(x, c, limit); err != nil {
 		c.mirrors.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
 		return
 	}
@@ -139,6 +141,7 @@ type requestCopy struct {
 	server  string
 	pool    *upstream.Pool
 	size    int64 // for which it is counted
+	claim   connlimit.Claim
 	request message.Request
 	body    []byte
 	ended   bool // it was sent, or it never will be
@@ -161,7 +164,7 @@ func (c *requestCopy) add(p []byte, err error) {
 func (c *requestCopy) drop() {
 	if !c.ended {
 		c.ended, c.body = true, nil
-		c.mirrors.end(c.pool, c.size)
+		c.mirrors.end(c)
 	}
 }
 
@@ -169,7 +172,7 @@ func (c *requestCopy) send() {
 	c.ended, c.request.Body = true, message.Bytes(c.body)
 	m := c.mirrors
 	m.sending.Go(func() {
-		defer m.end(c.pool, c.size)
+		defer m.end(c)
 		if _, err := c.pool.Ask(m.life, &c.request, 0); err != nil {
 			m.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
 		}

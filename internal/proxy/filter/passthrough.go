@@ -18,11 +18,14 @@ import (
 // streams.
 func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message.Conn, rule *table.Rule,
 	terminated bool) {
+	if !about.Limited.Use() {
+		return
+	}
 	x := c.begin(ctx, &message.Request{Host: about.ServerName, Protocol: "TLS", Conn: about}, nil)
 	defer x.end()
 	identifyClient(x)
 	x.rule, x.policy = rule, rule.Policy
-	if rule.Closed() {
+	if rule.Closed() || claimRoom(x) {
 		x.drop(http.StatusServiceUnavailable)
 		return
 	}

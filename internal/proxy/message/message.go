@@ -21,6 +21,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/wire"
+	"minato/internal/sys/connlimit"
 )
 
 // Handler answers requests. If Serve returns without a response, the client's connection or stream is closed. The
@@ -73,6 +74,9 @@ const (
 	MaxRequestHead  = 36 << 10 // bytes of the request line and the header
 	MaxResponseHead = 1 << 20
 	MaxIdleConns    = 320 // to one backend, as in ingress-nginx
+	// With HTTP/2, so many bytes can wait in the proxy: of all bodies on a client's connection, and of one response.
+	ClientWindow  = 1 << 20
+	BackendWindow = 256 << 10
 )
 
 // Conn describes the connection of a client.
@@ -88,6 +92,8 @@ type Conn struct {
 	Session    *Session // nil without TLS
 	// Gateway is the port that has accepted the connection; nil for the ports of Ingresses.
 	Gateway *GatewayPort
+	HTTP2   bool
+	Limited *connlimit.TCPConn // may be closed between requests; nil if its listener has no limit
 }
 
 // GatewayPort is a port of a Gateway. Its Target may later belong to another port, but its connections never do.
@@ -142,6 +148,7 @@ type Response struct {
 	Header Header // without the fields that are only for one connection
 	Body   Body
 	Last   bool // the client shall send no more requests over its connection
+	Flush  bool // Respond also waits for the last bytes of the body, which HTTP/2 would send afterwards
 	// Tunnel is the backend's connection after status 101, and Upgrade the protocol that it speaks now. Closing the Body
 	// closes it.
 	Tunnel  net.Conn

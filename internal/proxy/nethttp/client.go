@@ -38,7 +38,8 @@ func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle
 	}
 	c := &Client{http: &http.Transport{DialContext: connect, DialTLSContext: connect, Protocols: new(http.Protocols),
 		DisableCompression: true, MaxIdleConnsPerHost: message.MaxIdleConns, IdleConnTimeout: idle,
-		MaxResponseHeaderBytes: message.MaxResponseHead, WriteBufferSize: 8 << 10, ReadBufferSize: 8 << 10}}
+		MaxResponseHeaderBytes: message.MaxResponseHead, WriteBufferSize: 8 << 10, ReadBufferSize: 8 << 10,
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: message.BackendWindow}}}
 	c.http.Protocols.SetHTTP1(!protocol.HTTP2())
 	c.http.Protocols.SetHTTP2(protocol == model.GRPCS)
 	c.http.Protocols.SetUnencryptedHTTP2(protocol == model.GRPC)

@@ -59,6 +59,9 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	if h.Serve(r.Context(), &x.request, x); !x.complete {
 		panic(http.ErrAbortHandler)
 	}
+	if r.ProtoMajor == 2 {
+		clear(r.Header) // the last bytes of the response may still wait for the client
+	}
 	*x = exchange{}
 	exchanges.Put(x)
 }
@@ -156,6 +159,9 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		var n int
 		n, err = x.w.Write(r.Body.Bytes)
 		sent = int64(n)
+	}
+	if r.Flush && sent > 0 && err == nil {
+		err = x.flush()
 	}
 	if partial && err == nil { // the server must not wait for the rest of the body
 		err = errors.Join(x.control.Flush(), x.control.SetReadDeadline(wire.Past()))

@@ -62,9 +62,10 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    message.MaxRequestHead - 4<<10, // it allows 4 KB more
 		Protocols:         protocols,
-		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10}, // those of nginx
-		TLSConfig:         &tls.Config{NextProtos: []string{"h2"}},                                  // enables HTTP/2
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10, // those of nginx
+			MaxReceiveBufferPerConnection: message.ClientWindow},
+		TLSConfig: &tls.Config{NextProtos: []string{"h2"}}, // enables HTTP/2
+		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 
 		DisableGeneralOptionsHandler: true,
 	})

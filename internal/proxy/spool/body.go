@@ -8,11 +8,12 @@ import (
 	"sync"
 
 	"minato/internal/proxy/message"
+	"minato/internal/sys/connlimit"
 )
 
 const (
 	blockSize = 32 << 10
-	// diskStep is how much of the disk a body takes at once. It also bounds the number of open files.
+	// diskStep is how much of the disk a body takes at once.
 	diskStep = 1 << 20
 	// withoutFile is how much memory a body may have if it gets no file. ingress-nginx accepts no more by default.
 	withoutFile = 1 << 20
@@ -44,10 +45,7 @@ type Body struct {
 
 // NewBody returns an empty body, which stays in memory up to the given size. The caller must close it.
 func (s *Store) NewBody(client netip.Addr, memory int64) *Body {
-	if client.Is6() { // one client has a whole network
-		client = netip.PrefixFrom(client, 64).Masked().Addr()
-	}
-	return &Body{store: s, client: client, memory: memory, last: blocks.Get().(*block)}
+	return &Body{store: s, client: connlimit.Client(client), memory: memory, last: blocks.Get().(*block)}
 }
 
 // Fill reads up to the end of r. Call it once, before all other methods.
@@ -98,10 +96,13 @@ func (b *Body) reserve() bool {
 	if b.noFile || !s.disk.take(b.client, diskStep) {
 		return false
 	}
-	if b.file == nil {
-		b.file = s.createFile()
+	if b.file == nil && s.files.take(b.client, 1) {
+		if b.file = s.createFile(); b.file == nil {
+			s.files.give(b.client, 1)
+			b.noFile = true
+		}
 	}
-	if b.noFile = b.file == nil; b.noFile || !s.spares(b.file) {
+	if b.file == nil || !s.spares(b.file) {
 		s.disk.give(b.client, diskStep)
 		return false
 	}
@@ -129,6 +130,7 @@ func (b *Body) Close() {
 	}
 	if b.file != nil {
 		b.file.Close()
+		b.store.files.give(b.client, 1)
 	}
 	b.store.disk.give(b.client, b.reserved)
 	b.store.memory.give(b.client, int64(len(b.first))*blockSize)

@@ -45,6 +45,7 @@ func TestABodyHasAllThatWasRead(t *testing.T) {
 		"beyond the limit for the disk": {limits: Limits{Disk: 2 * mb, Spare: 1}, size: 2 * mb, filed: true, full: true},
 		"small without a folder":        {limits: roomy, noFolder: true, size: mb},
 		"large without a folder":        {limits: roomy, noFolder: true, size: 2 * mb, full: true},
+		"beyond the limit for files":    {limits: Limits{Files: 1, Spare: 1}, size: 2 * mb, full: true},
 		"small on a full disk":          {limits: Limits{Spare: math.MaxInt64}, size: mb},
 		"large on a full disk":          {limits: Limits{Spare: math.MaxInt64}, size: 2 * mb, full: true},
 	} {

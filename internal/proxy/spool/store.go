@@ -20,13 +20,14 @@ type Limits struct {
 	Memory int64 // 32 MB, beside one block for each body
 	Disk   int64 // 1 GB
 	Spare  int64 // stays free in the file system, for others: 512 MB
+	Files  int   // their number: 1,024
 }
 
 // Store has the room for the bodies of a process.
 type Store struct {
-	folder       string
-	limits       Limits
-	memory, disk budget
+	folder              string
+	limits              Limits
+	memory, disk, files budget
 
 	log      *slog.Logger
 	noFolder sync.Once
@@ -35,9 +36,9 @@ type Store struct {
 
 // New returns a Store with files in a folder. The folder need not be usable.
 func New(folder string, l Limits, log *slog.Logger) *Store {
-	l = Limits{cmp.Or(l.Memory, 32<<20), cmp.Or(l.Disk, 1<<30), cmp.Or(l.Spare, 512<<20)}
+	l = Limits{cmp.Or(l.Memory, 32<<20), cmp.Or(l.Disk, 1<<30), cmp.Or(l.Spare, 512<<20), cmp.Or(l.Files, 1024)}
 	return &Store{folder: folder, limits: l, memory: budget{free: l.Memory}, disk: budget{free: l.Disk}, log: log,
-		noRoom: rate.Sometimes{Interval: time.Hour}}
+		files: budget{free: int64(l.Files)}, noRoom: rate.Sometimes{Interval: time.Hour}}
 }
 
 // Fits reports whether there can ever be room for a body of this length.
@@ -75,7 +76,7 @@ func (s *Store) reportFull() {
 	})
 }
 
-// budget shares bytes among clients. A client gets more only while it would hold no more than stays free. So it gets
+// budget shares bytes or files among clients. A client gets more only while it would hold no more than stays free. So it gets
 // half at most, and however long it keeps that, there is room for the next one.
 type budget struct {
 	mu   sync.Mutex

@@ -24,6 +24,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
@@ -34,6 +35,7 @@ type Config struct {
 	Netns   netns.NS
 	Sockets *handover.Set
 	Addrs   []netip.Addr
+	Budget  *connlimit.Budget
 	Connect time.Duration // how long a backend may take to accept a connection
 	// Target returns the port to listen at; 0 if there is none.
 	Target func(*route.Stream) uint16
@@ -78,7 +80,7 @@ type port struct {
 
 // New returns a Server without ports.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, failed: wake.New(), sessions: sessions{limit: maxSessions}}
+	s := &Server{cfg: cfg, failed: wake.New(), sessions: sessions{limit: min(maxSessions, cfg.Budget.Spare)}}
 	s.life, s.end = context.WithCancel(context.Background())
 	return s
 }

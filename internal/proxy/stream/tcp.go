@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"minato/internal/proxy/wire"
+	"minato/internal/sys/connlimit"
 )
 
 func (s *Server) listenTCP(p *port, name, at string) (io.Closer, error) {
@@ -58,7 +59,13 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 			peer = unmapped(named)
 		}
 	}
-	backend, err := s.connect(p, stream)
+	claim, ok := s.cfg.Budget.Take(connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace,
+		Host: p.name}, 0)
+	if !ok {
+		return connlimit.ErrNoRoom
+	}
+	defer claim.Release()
+	backend, err := s.cfg.Budget.Dial(nil, func() (net.Conn, error) { return s.connect(p, stream) })
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"minato/internal/proxy/message"
+	"minato/internal/sys/connlimit"
 )
 
 const (
@@ -118,7 +119,7 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 			e.avoid.Store(0)
 			return nil
 		}
-		if !again {
+		if !again || errors.Is(err, connlimit.ErrNoRoom) {
 			break
 		}
 		if tried = append(tried, e); unreached(err) {

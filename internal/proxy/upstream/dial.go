@@ -14,6 +14,7 @@ import (
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/nethttp"
 	"minato/internal/proxy/wire"
+	"minato/internal/sys/connlimit"
 	"minato/internal/sys/netns"
 )
 
@@ -25,9 +26,10 @@ type Dialer struct {
 	Netns    netns.NS        // from which it connects, by the route that the node itself has to pods
 	Life     context.Context // of all dials
 	Connect  time.Duration
-	Silence  time.Duration // in which a backend sends or takes nothing
-	Names    *Names        // finds the backends behind names
-	Standard bool          // HTTP/1.1 is spoken by net/http
+	Silence  time.Duration     // in which a backend sends or takes nothing
+	Names    *Names            // finds the backends behind names
+	Standard bool              // HTTP/1.1 is spoken by net/http
+	Budget   *connlimit.Budget // counts the connections; may be nil
 	// Lookup asks DNS for the names outside of the cluster; nil: the resolver of the system does.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 
@@ -61,8 +63,8 @@ func (t upgrading) CloseIdle() {
 	t.http1.CloseIdle()
 }
 
-func (d *Dialer) client(addr netip.AddrPort, u model.Upstream, secure *tls.Config) message.Transport {
-	dial := func(ctx context.Context) (net.Conn, *wire.Backend, error) { return d.dial(ctx, addr, u, secure) }
+func (d *Dialer) client(addr netip.AddrPort, u model.Upstream, secure *tls.Config) (t message.Transport) {
+	dial := func(ctx context.Context) (net.Conn, *wire.Backend, error) { return d.dial(ctx, t, addr, u, secure) }
 	read, write := d.silence(u)
 	// A kept connection must not end by its silence, which could happen just when the next request is sent.
 	idle := min(maxIdleTime, min(read, write)*11/12)
@@ -78,9 +80,9 @@ func (d *Dialer) silence(u model.Upstream) (read, write time.Duration) {
 }
 
 // dial connects to a backend that may not be silent for long. secure is nil without TLS.
-func (d *Dialer) dial(ctx context.Context, addr netip.AddrPort, u model.Upstream,
+func (d *Dialer) dial(ctx context.Context, owner message.Transport, addr netip.AddrPort, u model.Upstream,
 	secure *tls.Config) (net.Conn, *wire.Backend, error) {
-	c, err := d.connect(ctx, addr, u)
+	c, err := d.connect(ctx, owner, addr, u)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -100,7 +102,7 @@ func (d *Dialer) dial(ctx context.Context, addr netip.AddrPort, u model.Upstream
 
 // dialStream connects to a backend that gets a whole connection of a client.
 func (d *Dialer) dialStream(ctx context.Context, addr netip.AddrPort, u model.Upstream, how Stream) (net.Conn, error) {
-	c, err := d.connect(ctx, addr, u)
+	c, err := d.connect(ctx, nil, addr, u)
 	if err != nil {
 		return nil, err
 	}
@@ -125,11 +127,12 @@ func (d *Dialer) handshake(ctx context.Context, c net.Conn, u model.Upstream, se
 	return client, client.HandshakeContext(ctx)
 }
 
-func (d *Dialer) connect(ctx context.Context, addr netip.AddrPort, u model.Upstream) (net.Conn, error) {
+func (d *Dialer) connect(ctx context.Context, owner connlimit.Idler, addr netip.AddrPort,
+	u model.Upstream) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
 	defer cancel()
 	defer context.AfterFunc(d.Life, cancel)()
-	c, err := d.Netns.DialContext(ctx, "tcp", addr.String())
+	c, err := d.Budget.Dial(owner, func() (net.Conn, error) { return d.Netns.DialContext(ctx, "tcp", addr.String()) })
 	if err != nil {
 		return nil, dialError(addr, err)
 	}

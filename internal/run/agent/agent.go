@@ -223,7 +223,7 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	if a.Components.Ingress {
 		c.Ingress = &node.Ingress{Settings: a.Ingress, Shared: true, FrontPorts: statuswriter.FrontPorts, Grace: drainTime,
 			OnChange: a.ingressChanged, CertificateFile: a.stateFile("ingress-default.pem"), Domain: a.DNS.Domain,
-			Spool: spool.New(a.StateDir, spool.Limits{}, c.Log)}
+			Spool: spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.Spare}, c.Log), Budget: a.limits.Budget}
 	}
 	return c
 }
@@ -268,7 +268,7 @@ func (a *agent) settle(usual func()) {
 func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	sockets := handover.New()
 	a := &agent{Config: cfg, builder: source.NewBuilder(), board: new(status.Board), sockets: sockets,
-		limits: connlimit.New(cfg.Log), targets: wake.New()}
+		limits: connlimit.New(cfg.Log, node.BaseMemory), targets: wake.New()}
 	sockets.Guard(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
 	usual := sync.OnceFunc(heap.GrowFreely())

@@ -119,7 +119,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	events, stop := statuswriter.RecordTo(client)
 	w.OnClose(stop)
 	w.api = statuswriter.API{Client: client, Source: w.builder, Board: new(status.Board), Log: w.Log, Events: events}
-	limits := connlimit.New(w.Log)
+	limits := connlimit.New(w.Log, node.BaseMemory)
 	sockets.Guard(limits.Listener)
 	c := node.Config{Node: model.Node{Addrs: addrs}, Source: w.followSilentNodes(), Board: w.api.Board,
 		Sockets: sockets, Log: w.Log, Metrics: []prometheus.Collector{limits}, MetricsAddrs: w.MetricsAddrs}
@@ -212,7 +212,7 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 		b.Policy.GatewayClass = i.Class
 	})
 	c.Ingress = &node.Ingress{Settings: i.Settings, Domain: w.Domain, FrontPorts: statuswriter.FrontPorts,
-		Grace: lastRequests, Pod: &proxy.Pod{Service: i.Service}, OnChange: w.targets.Notify}
+		Grace: lastRequests, Pod: &proxy.Pod{Service: i.Service}, OnChange: w.targets.Notify, Budget: limits.Budget}
 	if i.HostPorts {
 		c.Ingress.Pod.RangesOf = i.Service
 	}

@@ -1,13 +1,13 @@
 // Package connlimit limits the connections that a process accepts, so that clients cannot use up its file descriptors.
 // A process without free descriptors cannot even answer its own API.
 //
-//	limits := connlimit.New(log)
+//	limits := connlimit.New(log, 0)
 //	l = limits.Listener("ingress/node1/172.30.0.11:80", l)
 //
 // Listeners are grouped by the first part of their names. Every group has a fixed share of RLIMIT_NOFILE that no other
 // group can use, and the rest is a reserve for all other files. A single client may have half of a group's connections.
 // Connections beyond a limit are closed at once, because a client that waits in the kernel's queue would block the
-// clients behind it.
+// clients behind it. But an idle connection of the HTTP proxies makes room (idle.go). Their requests have a Budget.
 package connlimit
 
 import (
@@ -17,41 +17,56 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"minato/internal/sys/heap"
 )
 
 // shares maps each group of listeners to its share of all files, such as 8 for an eighth, and the files that each
-// connection needs. Connections of an ingress or localhost listener need a second file for the backend. A fifth of all
-// files is left as the reserve.
+// connection needs. A localhost listener needs a second file for the backend, and for an ingress listener the Budget has
+// these. A fifth of all files is left as the reserve.
 var shares = map[string]struct{ part, files int }{
-	"ingress":   {2, 2},
+	proxies:     {2, 2},
 	"api":       {8, 1},
 	"localhost": {16, 2},
 	"dns":       {32, 1},
 	"tcp":       {32, 1}, // kubelets
 }
 
+// proxies is the group of the HTTP proxies.
+const proxies = "ingress"
+
 // other is the share of every other group: health checks and metrics, the control socket, CNI, images, the dashboard.
 const other = 128
 
 // Limits holds the limits of one process. It is safe for concurrent use, and is a prometheus.Collector.
 type Limits struct {
-	files int
-	log   *slog.Logger
+	Budget *Budget // of the HTTP proxies
+
+	files  int
+	memory int64
+	log    *slog.Logger
 
 	mu     sync.Mutex
 	groups map[string]*group
 }
 
-// New makes the limits of this process.
-func New(log *slog.Logger) *Limits { return newLimits(fileLimit(), log) }
+// New makes the limits of this process. base is the memory that it needs without any client.
+func New(log *slog.Logger, base int64) *Limits {
+	usable := heap.Usable()
+	return For(fileLimit(), max(usable-base, usable/4), log)
+}
 
 // usualFiles is the usual minimum of RLIMIT_NOFILE, for systems on which it cannot be read.
 const usualFiles = 1024
 
-func newLimits(files int, log *slog.Logger) *Limits {
-	return &Limits{files: files, log: log, groups: map[string]*group{}}
+// For makes the limits for a number of files, and for the memory that clients may use.
+func For(files int, memory int64, log *slog.Logger) *Limits {
+	s := shares[proxies]
+	return &Limits{files: files, memory: memory, log: log, groups: map[string]*group{},
+		Budget: newBudget(files/s.part/s.files, memory/2, log)} // the rest is for connections, and for garbage
 }
+
+// memoryPerConnection is four times what a connection needs with TLS and an unfinished request.
+const memoryPerConnection = 256 << 10
 
 func (l *Limits) group(name string) *group {
 	name, _, _ = strings.Cut(name, "/")
@@ -62,6 +77,9 @@ func (l *Limits) group(name string) *group {
 		limit := l.files / other
 		if s, ok := shares[name]; ok {
 			limit = l.files / s.part / s.files
+		}
+		if name == proxies {
+			limit = int(min(int64(limit), l.memory/memoryPerConnection))
 		}
 		g = &group{name: name, limit: max(limit, 4), log: l.log, clients: map[netip.Addr]int{}}
 		l.groups[name] = g
@@ -83,15 +101,24 @@ type group struct {
 	mu      sync.Mutex
 	open    int
 	refused uint64
+	evicted uint64
+	idle    idleConns
 	full    bool // the limit was reached, and this has been logged
 	clients map[netip.Addr]int
 }
 
-// enter reports whether the client may open one more connection.
+// enter reports whether the client may open one more connection. At a limit, it closes an idle one.
 func (g *group) enter(client netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.open >= g.limit || client.IsValid() && g.clients[client] >= g.limit/2 {
+	for g.open >= g.limit || client.IsValid() && g.clients[client] >= g.limit/2 {
+		if c := g.evict(client); c != nil {
+			g.evicted++
+			g.mu.Unlock()
+			c.Close()
+			g.mu.Lock()
+			continue
+		}
 		g.refused++
 		if !g.full {
 			g.full = true
@@ -122,18 +149,21 @@ func (g *group) leave(client netip.Addr) {
 	}
 }
 
-// clientOf returns the address that counts as one client: an IPv4 address, or an IPv6 /64, since networks give a whole
-// /64 to one customer. It is invalid for unix sockets.
-func clientOf(a net.Addr) netip.Addr {
-	t, ok := a.(*net.TCPAddr)
-	if !ok {
-		return netip.Addr{}
-	}
-	addr := t.AddrPort().Addr().Unmap().WithZone("")
-	if addr.Is6() {
-		addr = netip.PrefixFrom(addr, 64).Masked().Addr()
+// Client returns the address that counts as one client: an IPv4 address, or an IPv6 /64, since networks give a whole
+// /64 to one customer.
+func Client(addr netip.Addr) netip.Addr {
+	if addr = addr.Unmap().WithZone(""); addr.Is6() {
+		return netip.PrefixFrom(addr, 64).Masked().Addr()
 	}
 	return addr
+}
+
+// clientOf is invalid for unix sockets.
+func clientOf(a net.Addr) netip.Addr {
+	if t, ok := a.(*net.TCPAddr); ok {
+		return Client(t.AddrPort().Addr())
+	}
+	return netip.Addr{}
 }
 
 type listener struct {
@@ -157,22 +187,10 @@ func (l *listener) Accept() (net.Conn, error) {
 		}
 		leave := sync.OnceFunc(func() { l.group.leave(client) })
 		if t, ok := c.(*net.TCPConn); ok {
-			return &TCPConn{t, leave}, nil
+			return &TCPConn{TCPConn: t, leave: leave, group: l.group, client: client}, nil
 		}
 		return &conn{c, leave}, nil
 	}
-}
-
-// TCPConn is a counted connection with all methods of net.TCPConn.
-type TCPConn struct {
-	*net.TCPConn
-	leave func()
-}
-
-// Close closes the connection and makes room for another one.
-func (c *TCPConn) Close() error {
-	defer c.leave()
-	return c.TCPConn.Close()
 }
 
 type conn struct {
@@ -183,34 +201,4 @@ type conn struct {
 func (c *conn) Close() error {
 	defer c.leave()
 	return c.Conn.Close()
-}
-
-var (
-	openConnections = prometheus.NewDesc("minato_listener_connections",
-		"Open connections of clients, by group of listeners.", []string{"listener"}, nil)
-	maxConnections = prometheus.NewDesc("minato_listener_connections_limit",
-		"Connections that a group of listeners may have.", []string{"listener"}, nil)
-	refusedTotal = prometheus.NewDesc("minato_listener_refused_total",
-		"Connections closed at once, because the group or the client had too many.", []string{"listener"}, nil)
-)
-
-// Describe implements prometheus.Collector.
-func (l *Limits) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{openConnections, maxConnections, refusedTotal} {
-		out <- d
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (l *Limits) Collect(out chan<- prometheus.Metric) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, g := range l.groups {
-		g.mu.Lock()
-		open, refused := g.open, g.refused
-		g.mu.Unlock()
-		out <- prometheus.MustNewConstMetric(openConnections, prometheus.GaugeValue, float64(open), g.name)
-		out <- prometheus.MustNewConstMetric(maxConnections, prometheus.GaugeValue, float64(g.limit), g.name)
-		out <- prometheus.MustNewConstMetric(refusedTotal, prometheus.CounterValue, float64(refused), g.name)
-	}
 }

@@ -20,7 +20,7 @@ const wait = time.Minute
 
 func TestOneClientMayUseHalfOfALimit(t *testing.T) {
 	var log bytes.Buffer
-	g := newLimits(160, slog.New(slog.NewTextHandler(&log, nil))).group("api/127.0.0.1:6443") // a limit of 20 connections
+	g := For(160, 1<<40, slog.New(slog.NewTextHandler(&log, nil))).group("api/127.0.0.1:6443") // a limit of 20 connections
 	one, two, three := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	enter := func(client netip.Addr) (n int) {
 		for range 100 {
@@ -54,7 +54,7 @@ func TestOneClientMayUseHalfOfALimit(t *testing.T) {
 
 func TestGroupsLeaveAReserve(t *testing.T) {
 	for _, files := range []int{1024, 1 << 20} {
-		l, used := newLimits(files, slog.New(slog.DiscardHandler)), 0
+		l, used := For(files, 1<<40, slog.New(slog.DiscardHandler)), 0
 		for _, name := range []string{"ingress", "api", "localhost", "dns", "tcp", "health", "control", "cni",
 			"image mirror"} {
 			used += l.group(name+"/x").limit * max(shares[name].files, 1)
@@ -81,7 +81,7 @@ func TestAClientIsAnIPv4AddressOrAnIPv6Network(t *testing.T) {
 
 // When one of the connections ends, there is room for another.
 func TestConnectionsBeyondTheLimitAreClosedAtOnce(t *testing.T) {
-	limits := newLimits(1024, slog.New(slog.DiscardHandler)) // a limit of 8 connections, 4 for each client
+	limits := For(1024, 1<<40, slog.New(slog.DiscardHandler)) // a limit of 8 connections, 4 for each client
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,100 @@
+package proxy
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"minato/internal/sys/connlimit"
+	"minato/internal/sys/handover"
+)
+
+// limited starts a world in a process with so many files and so much memory.
+func limited(t *testing.T, files int, memory int64) (*world, *connlimit.Limits) {
+	limits := connlimit.For(files, memory, slog.New(slog.DiscardHandler))
+	return start(t, func(c *Config) {
+		c.Budget, c.Sockets = limits.Budget, handover.New()
+		c.Sockets.Guard(limits.Listener)
+	}), limits
+}
+
+// dialFrom connects as the client 127.0.0.N.
+func (w *world) dialFrom(n byte) net.Conn {
+	c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, n)}}).Dial("tcp", w.plain)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() { c.Close() })
+	c.SetDeadline(time.Now().Add(wait))
+	return c
+}
+
+func endless(w http.ResponseWriter, r *http.Request) {
+	http.NewResponseController(w).Flush()
+	<-r.Context().Done()
+}
+
+func TestTheStreamsOfOneClientLeaveRoomForOthers(t *testing.T) {
+	w, limits := limited(t, 256, 1<<40) // 48 requests, of which 6 are for anybody
+	w.serve("events", backend(t, endless))
+	w.serve("other", saying(t, "hello"))
+	greedy, statuses := w.client(true, nil), map[int]int{}
+	for range 40 {
+		res, err := greedy.Get("https://events/")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Body.Close()
+		statuses[res.StatusCode]++
+	}
+	if statuses[200] != 6+42/2 || statuses[503] != 13 {
+		t.Errorf("the statuses are %v", statuses)
+	}
+	begins(t, "another client", askOver(w.dialFrom(2), "other"), "200 hello")
+	if all := metrics(t, limits); all["minato_proxy_refused_total files"] != 13 {
+		t.Errorf("the metrics are %v", all)
+	}
+}
+
+func TestIdleConnectionsToBackendsMakeRoom(t *testing.T) {
+	w, _ := limited(t, 64, 1<<40) // 14 connections to backends
+	var open atomic.Int32
+	w.serve("first")
+	c := w.dialFrom(1)
+	for n := range 30 {
+		w.serve(fmt.Sprint("x", n), streams(t, func(c net.Conn) {
+			open.Add(1)
+			defer open.Add(-1)
+			http.ReadRequest(bufio.NewReader(c))
+			io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+			io.Copy(io.Discard, c)
+		}))
+		begins(t, "a request", askOver(c, fmt.Sprint("x", n)), "200 ok")
+	}
+	eventually(t, "the end of idle connections", func() bool { return open.Load() <= 14 })
+}
+
+func TestTheOldestIdleConnectionMakesRoom(t *testing.T) {
+	w, _ := limited(t, 64, 1<<40) // 16 connections, 8 for each client
+	w.serve("x", saying(t, "ok"))
+	w.serve("events", backend(t, endless))
+	busy := w.dialFrom(1)
+	defer busy.Close()
+	io.WriteString(busy, "GET / HTTP/1.1\r\nHost: events\r\n\r\n")
+	busy.Read(make([]byte, 1))
+	var idle []net.Conn
+	for n := range 15 {
+		idle = append(idle, w.dialFrom(byte(2+n/8)))
+	}
+	begins(t, "a new client", askOver(w.dialFrom(4), "x"), "200")
+	begins(t, "a client with many connections", askOver(w.dialFrom(3), "x"), "200")
+	for n, c := range idle {
+		begins(t, fmt.Sprint("connection ", n), askOver(c, "x"), map[bool]string{true: "closed", false: "200"}[n%8 == 0])
+	}
+}

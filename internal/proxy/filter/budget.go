@@ -1,0 +1,101 @@
+package filter
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"net/http"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"minato/internal/proxy/message"
+	"minato/internal/sys/connlimit"
+)
+
+// With HTTP/2, net/http sends the end of a response after the exchange, and waits as long as the client likes. Waiting
+// for it here costs a frame. So only a random sample of the responses does, and each one pays for the others.
+const (
+	sampled    = 32
+	tailMemory = 32 << 10
+)
+
+// claimRoom refuses a request for which the Budget has no room. It does nothing the second time.
+func claimRoom(x *exchange) bool {
+	if x.claimed {
+		return false
+	}
+	x.claimed = true
+	var more int64
+	if x.flush = x.in.Conn.HTTP2 && rand.IntN(sampled) == 0; x.flush {
+		more += sampled * tailMemory
+	}
+	for i := 0; x.rule != nil && i < len(x.rule.Backends); i++ {
+		if x.rule.Backends[i].Pool.Upstream.Protocol.HTTP2() {
+			more += message.BackendWindow
+			break
+		}
+	}
+	var ok bool
+	x.claim, ok = x.chain.Budget.Take(x.holder(), more)
+	if length := x.in.Body.Length; ok && x.in.Conn.HTTP2 && (length == message.Unknown || length > smallBody) {
+		ok = x.chain.windows.open(x)
+	}
+	return !ok && x.overloaded()
+}
+
+// holder says whom the request is for.
+func (x *exchange) holder() connlimit.Holder {
+	h := connlimit.Holder{Client: x.addr}
+	if slices.Contains(x.chain.Names.Addrs, x.addr) && x.in.Header.Get(passesHeader) != "" {
+		h.Client = netip.Addr{} // the proxy asks one of its own hosts, for all clients
+	}
+	if r := x.rule; r != nil {
+		h.Namespace, h.Host = r.Source.Namespace, cmp.Or(r.Host, r.Source.Name)
+	}
+	return h
+}
+
+// overloaded answers without a body and without the rule's policy, so that the answer holds nothing.
+func (x *exchange) overloaded() bool {
+	x.answer(http.StatusServiceUnavailable)
+	x.source, x.policy, x.share, x.authHeader, x.response.Last = fromRefusal, noPolicy, nil, nil, true
+	x.response.Header.Add("Retry-After", "1")
+	return true
+}
+
+// windows has a claim for each connection of HTTP/2 with uploads, because these share one buffer.
+type windows struct {
+	mu     sync.Mutex
+	byConn map[*message.Conn]window
+}
+
+type window struct {
+	claim   connlimit.Claim
+	uploads int
+}
+
+func (all *windows) open(x *exchange) bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	w, ok := all.byConn[x.in.Conn]
+	if !ok {
+		w.claim, ok = x.chain.Budget.TakeMemory(x.holder(), message.ClientWindow)
+	}
+	if ok {
+		w.uploads++
+		all.byConn[x.in.Conn], x.inWindow = w, true
+	}
+	return ok
+}
+
+func (all *windows) close(c *message.Conn) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	w := all.byConn[c]
+	if w.uploads--; w.uploads > 0 {
+		all.byConn[c] = w
+		return
+	}
+	w.claim.Release()
+	delete(all.byConn, c)
+}

@@ -1,0 +1,43 @@
+package connlimit
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"testing"
+)
+
+func TestNobodyUsesUpABudget(t *testing.T) {
+	client := func(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}) }
+	for name, c := range map[string]struct {
+		greedy func(n int) Holder
+		other  Holder
+		want   int // of 192, of which 24 are for anybody
+	}{
+		"a client":    {func(int) Holder { return Holder{client(1), "a", "x"} }, Holder{client(2), "a", "x"}, 24 + 168/2},
+		"a host":      {func(n int) Holder { return Holder{client(n), "a", "x"} }, Holder{client(1), "a", "y"}, 24 + 168*3/4},
+		"a namespace": {func(n int) Holder { return Holder{Namespace: "a", Host: fmt.Sprint(n)} }, Holder{}, 24 + 168*7/8},
+	} {
+		log := slog.New(slog.DiscardHandler)
+		for resource, b := range []*Budget{For(1024, 1<<40, log).Budget, For(1<<20, 48<<20, log).Budget} {
+			free, claims := b.free, []Claim{}
+			for n := range 1000 {
+				if claim, ok := b.Take(c.greedy(n), 0); ok {
+					claims = append(claims, claim)
+				}
+			}
+			other, ok := b.Take(c.other, 0)
+			if refused := int(b.refused[resource].Load()); len(claims) != c.want || !ok || refused != 1000-c.want {
+				t.Errorf("%s gets %d claims of %s, want %d; %d refused; another one gets a claim: %t", name, len(claims),
+					resourceNames[resource], c.want, refused, ok)
+			}
+			for _, claim := range append(claims, other) {
+				claim.Release()
+				claim.Release()
+			}
+			if b.free != free || b.quick.Load() != 24 || len(b.held) > 0 {
+				t.Errorf("%s: %v and %d are free, and %v is held", name, b.free, b.quick.Load(), b.held)
+			}
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package heap
+
+import (
+	"math"
+	"os"
+	"path"
+	"strconv"
+	"strings"
+)
+
+// Usable returns the machine's memory, or the lowest limit of this process's cgroup and its parents. A file that
+// is missing, or that says "max", sets no limit.
+func Usable() int64 {
+	read := func(file ...string) string {
+		text, _ := os.ReadFile("/" + path.Join(file...))
+		return string(text)
+	}
+	least := int64(math.MaxInt64)
+	limit := func(number string, unit int64) {
+		if n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64); err == nil {
+			least = min(least, n*unit)
+		}
+	}
+	_, total, _ := strings.Cut(read("proc/meminfo"), "MemTotal:")
+	total, _, _ = strings.Cut(total, "kB")
+	limit(total, 1024)
+	for line := range strings.Lines(read("proc/self/cgroup")) {
+		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		if len(fields) < 3 || fields[1] != "" && fields[1] != "memory" {
+			continue
+		}
+		file := "memory.max"
+		if fields[1] == "memory" { // version 1
+			file = "memory.limit_in_bytes"
+		}
+		for group := path.Join("/", fields[2]); ; group = path.Dir(group) {
+			if limit(read("sys/fs/cgroup", fields[1], group, file), 1); group == "/" {
+				break
+			}
+		}
+	}
+	return least
+}
