@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap/zapcore"
 	"golang.org/x/sys/unix"
@@ -25,6 +27,7 @@ type failure struct {
 	err  error         // valid after done is closed
 	done chan struct{} // closed at the first failure
 	dir  string
+	read atomic.Bool // etcd has read its files
 }
 
 func newFailure(dir string) *failure { return &failure{dir: dir, done: make(chan struct{})} }
@@ -43,22 +46,43 @@ func (f *failure) fail(message string, fields []zapcore.Field) {
 				cause = fmt.Errorf("%s: %w", message, err)
 			}
 		}
+		if !f.read.Load() {
+			cause = unreadable{cause}
+		}
 		f.err = classify(f.dir, cause)
 		close(f.done)
 	})
 }
 
+// unreadable is an error in reading the files of the store at its start. Unless the system has caused it, it is proof
+// of damage.
+type unreadable struct{ error }
+
+func (u unreadable) Unwrap() error { return u.error }
+
 // classify extends an error of the store by what the user can do about it. etcd sometimes keeps the system's error only
 // as text, so classify searches the text too.
 func classify(dir string, err error) error {
-	switch text := err.Error(); {
-	case errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || strings.Contains(text, unix.ENOSPC.Error()):
-		return fmt.Errorf("%w; free space in %s and start again, nothing saved is lost: %w", ErrFull, dir, err)
-	case errors.Is(err, unix.EROFS) || strings.Contains(text, unix.EROFS.Error()):
-		return fmt.Errorf("%w; mount %s writable and start again, nothing saved is lost: %w", ErrReadOnly, dir, err)
-	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
-		return fmt.Errorf("root may not use %s; make root its owner again: %w", dir, err)
+	is := func(causes ...unix.Errno) bool {
+		return slices.ContainsFunc(causes, func(c unix.Errno) bool { return strings.Contains(err.Error(), c.Error()) })
 	}
-	return fmt.Errorf("%w; restore a backup with `minato restore FILE --force`, or delete the instance "+
-		"(nothing in %s was changed): %w", ErrDamaged, dir, err)
+	const again = "and start again, nothing saved is lost"
+	switch _, damaged := errors.AsType[unreadable](err); {
+	case is(unix.ENOSPC, unix.EDQUOT):
+		return fmt.Errorf("%w; free space in %s %s: %w", ErrFull, dir, again, err)
+	case is(unix.EROFS):
+		return fmt.Errorf("%w; mount %s writable %s: %w", ErrReadOnly, dir, again, err)
+	case is(unix.EACCES, unix.EPERM):
+		return fmt.Errorf("root may not use %s; make root its owner again: %w", dir, err)
+	case is(unix.EMFILE, unix.ENFILE):
+		return fmt.Errorf("minato may open no more files; raise the limit (ulimit -n, LimitNOFILE=) %s: %w", again, err)
+	case is(unix.ENOMEM):
+		return fmt.Errorf("there is not enough memory; free some %s: %w", again, err)
+	case is(unix.EIO):
+		return fmt.Errorf("the disk of %s has failed; see `dmesg`, and start again when it works: %w", dir, err)
+	case damaged && !is(unix.EAGAIN, unix.EINTR, unix.EBUSY, unix.EFBIG):
+		return fmt.Errorf("%w; restore a backup with `minato restore FILE --force`, or delete the instance "+
+			"(nothing in %s was changed): %w", ErrDamaged, dir, err)
+	}
+	return fmt.Errorf("the store in %s has stopped; start again, which also checks its files: %w", dir, err)
 }

@@ -292,3 +292,24 @@ func writeMeanwhile(t *testing.T, s *Store, dump iter.Seq2[Object, error]) iter.
 		}
 	}
 }
+
+func TestOnlyDamageAsksForABackup(t *testing.T) {
+	for _, c := range []struct {
+		message string
+		running bool
+		want    string
+	}{
+		{"open snap: too many open files", true, "may open no more files"},
+		{"open db: too many open files in system", false, "may open no more files"},
+		{"mmap: cannot allocate memory", false, "not enough memory"},
+		{"write wal: disk quota exceeded", true, "the disk is full"},
+		{"read wal: input/output error", false, "dmesg"},
+		{"something unknown", true, "start again"},
+	} {
+		f := newFailure("dir")
+		f.read.Store(c.running)
+		if f.fail(c.message, nil); !strings.Contains(f.err.Error(), c.want) || errors.Is(f.err, ErrDamaged) {
+			t.Errorf("%s: %v", c.message, f.err)
+		}
+	}
+}

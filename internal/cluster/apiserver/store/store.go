@@ -130,9 +130,10 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	select {
 	case r := <-started:
 		if r.err != nil {
-			return classify(cfg.Dir, fmt.Errorf("start etcd: %w", r.err))
+			return classify(cfg.Dir, fmt.Errorf("start etcd: %w", unreadable{r.err}))
 		}
 		e = r.etcd
+		s.failure.read.Store(true)
 	case <-s.failure.done:
 		return s.failure.err
 	}
