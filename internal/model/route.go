@@ -245,30 +245,6 @@ func prefixed(prefix, s string) string {
 	return prefix + s
 }
 
-// Text is text with variables, such as "https://$host$request_uri". Their names are those of nginx.
-type Text []TextPart
-
-// TextPart is a variable, or a literal if Variable is empty.
-type TextPart struct{ Literal, Variable string }
-
-// Expand returns the text with the values of its variables.
-func (t Text) Expand(value func(variable string) string) string {
-	if len(t) == 1 && t[0].Variable == "" {
-		return t[0].Literal
-	}
-	var b strings.Builder
-	for _, p := range t {
-		if p.Variable == "" {
-			b.WriteString(p.Literal)
-		} else {
-			b.WriteString(value(p.Variable))
-		}
-	}
-	return b.String()
-}
-
-func (t Text) String() string { return t.Expand(func(v string) string { return "${" + v + "}" }) }
-
 // Restricts reports whether requests may be kept out.
 func (p *RoutePolicy) Restricts() bool { return p.Access != nil }
 

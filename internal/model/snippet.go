@@ -254,26 +254,26 @@ type MapPattern struct {
 }
 
 // Value returns the value of the variable. m may be nil.
-func (m *VariableMap) Value(value func(variable string) string) string {
+func (m *VariableMap) Value(e *Expansion, value func(variable string) string) string {
 	if m == nil {
 		return ""
 	}
-	source := m.Source.Expand(value)
+	source := e.Of(m.Source, value)
 	if result, ok := m.Exact[strings.ToLower(source)]; ok {
-		return result.Expand(value)
+		return e.Of(result, value)
 	}
 	if addr, err := netip.ParseAddr(source); err == nil && len(m.Ranges) > 0 {
 		addr = addr.Unmap()
 		for bits := addr.BitLen(); bits >= 0; bits-- {
 			prefix, _ := addr.Prefix(bits) // bits is within its length
 			if result, ok := m.Ranges[prefix]; ok {
-				return result.Expand(value)
+				return e.Of(result, value)
 			}
 		}
 	}
 	for _, p := range m.Patterns {
 		if groups := p.Pattern.FindStringSubmatch(source); groups != nil && source != "" {
-			return p.Result.Expand(func(name string) string {
+			return e.Of(p.Result, func(name string) string {
 				n := p.Pattern.SubexpIndex(strings.TrimPrefix(name, SetVariable))
 				if len(name) == 1 {
 					n = int(name[0] - '0')
@@ -285,5 +285,5 @@ func (m *VariableMap) Value(value func(variable string) string) string {
 			})
 		}
 	}
-	return m.Default.Expand(value)
+	return e.Of(m.Default, value)
 }

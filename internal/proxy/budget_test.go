@@ -7,10 +7,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"minato/internal/model"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 )
@@ -96,5 +99,35 @@ func TestTheOldestIdleConnectionMakesRoom(t *testing.T) {
 	begins(t, "a client with many connections", askOver(w.dialFrom(3), "x"), "200")
 	for n, c := range idle {
 		begins(t, fmt.Sprint("connection ", n), askOver(c, "x"), map[bool]string{true: "closed", false: "200"}[n%8 == 0])
+	}
+}
+
+func TestVariablesCannotMultiplyARequest(t *testing.T) {
+	cookie := model.Text{{Variable: "http_cookie"}}
+	long := slices.Repeat(cookie, 3000)
+	many := slices.Repeat([]model.Header{{Name: "X-A", Value: cookie}}, 3000)
+	asking := func(e model.ExternalAuth) model.RoutePolicy {
+		e.Host, e.Path = "x.default.svc", literal("/")
+		return model.RoutePolicy{Access: &model.Access{External: &e}}
+	}
+	w := start(t, nil)
+	i := w.serve("x", saying(t, "ok"))
+	for name, p := range map[string]model.RoutePolicy{
+		"one header":   {RequestHeaders: []model.Header{{Name: "X-A", Value: long}}},
+		"many headers": {RequestHeaders: many},
+		"the response": {ResponseHeaders: many},
+		"an answer":    {Answer: &model.Answer{Status: 200, Body: long}},
+		"a hash":       {HashBy: long},
+		"auth-url":     asking(model.ExternalAuth{Set: many}),
+		"its cache":    asking(model.ExternalAuth{Cache: &model.AuthCache{Key: long}}),
+		"many steps": {Snippet: &model.Snippet{Steps: slices.Repeat([]model.SnippetStep{
+			{Set: &model.SnippetSet{Variable: model.SetVariable + "a", Value: cookie}}}, 3000)}},
+	} {
+		w.change(i, func(i *model.Ingress) { i.Policy = p })
+		for size, want := range map[int]int{1: 200, 30_000: 500} {
+			if res, _ := w.send(http.MethodGet, "http://x/", "Cookie: "+strings.Repeat("a", size)); res.StatusCode != want {
+				t.Errorf("%s, with a cookie of %d bytes: status %d, want %d", name, size, res.StatusCode, want)
+			}
+		}
 	}
 }

@@ -25,7 +25,7 @@ func checkAccess(x *exchange) bool {
 		return false
 	}
 	if d.status == http.StatusUnauthorized && a.External != nil && len(a.External.SignIn) > 0 {
-		return x.redirect(http.StatusFound, a.External.SignIn.Expand(x.variable))
+		return x.redirect(http.StatusFound, x.expand(a.External.SignIn))
 	}
 	x.refuse(d.status, d.text)
 	for _, challenge := range d.challenges {

@@ -43,7 +43,7 @@ func giveAnswer(x *exchange) bool {
 	}
 	x.answer(a.Status)
 	x.response.Header.Add("Content-Type", "text/html")
-	x.response.Body = message.Bytes([]byte(a.Body.Expand(x.variable)))
+	x.response.Body = message.Bytes([]byte(x.expand(a.Body)))
 	return true
 }
 

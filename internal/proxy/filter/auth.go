@@ -47,8 +47,15 @@ func askExternal(x *exchange, e *model.ExternalAuth) (upstream.Answer, error) {
 	}
 	r := authRequest(x, e)
 	r.Host = cmp.Or(r.Host, host)
+	var key upstream.CacheKey
 	if e.Cache != nil {
-		return x.chain.answers.Ask(x.ctx, pool, r, authCacheKey(x, server, e.Cache))
+		key = authCacheKey(x, server, e.Cache)
+	}
+	switch {
+	case x.texts.Exceeded():
+		return upstream.Answer{}, errTooLong
+	case e.Cache != nil:
+		return x.chain.answers.Ask(x.ctx, pool, r, key)
 	}
 	return pool.Ask(x.ctx, r, 0)
 }
@@ -56,7 +63,7 @@ func askExternal(x *exchange, e *model.ExternalAuth) (upstream.Answer, error) {
 // authRequest returns the head of the request, with the headers that ingress-nginx adds.
 func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	r := &message.Request{Method: cmp.Or(e.Method, http.MethodGet), Header: slices.Clone(x.in.Header)}
-	r.SetTarget(table.EscapeArgument(e.Path.Expand(x.variable), "#"))
+	r.SetTarget(table.EscapeArgument(x.expand(e.Path), "#"))
 	r.Header.DelHopByHop()
 	if password, has := x.in.Header.Lookup("Proxy-Authorization"); has { // the server decides for this proxy
 		r.Header.Add("Proxy-Authorization", password)
@@ -73,14 +80,14 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 		r.Header.Set(f[0], f[1])
 	}
 	if len(e.Redirect) > 0 {
-		r.Header.Set("X-Auth-Request-Redirect", e.Redirect.Expand(x.variable))
+		r.Header.Set("X-Auth-Request-Redirect", x.expand(e.Redirect))
 	}
 	x.describeCertificate(&r.Header)
 	if x.class != nil {
 		askAsNginx(x, e, r)
 	}
 	for _, h := range e.Set {
-		if value := h.Value.Expand(x.variable); strings.EqualFold(h.Name, "Host") {
+		if value := x.expand(h.Value); strings.EqualFold(h.Name, "Host") {
 			r.Host = value
 		} else {
 			replace(&r.Header, h.Name, value)

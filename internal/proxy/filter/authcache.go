@@ -19,10 +19,10 @@ func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.Cache
 		r.Type.String()} {
 		add(part)
 	}
-	for _, part := range c.Key {
-		if part.Variable != "" {
-			add(x.value(part.Variable))
-			add(writtenValue(x, part.Variable))
+	for i, part := range c.Key {
+		if variable := c.Key[i : i+1]; part.Variable != "" {
+			add(x.expand(variable))
+			add(x.texts.Of(variable, func(name string) string { return writtenValue(x, name) }))
 		}
 	}
 	return upstream.CacheKey{Settings: c, Request: sha256.Sum256(text)}

@@ -125,6 +125,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	if x.silent {
 		return
 	}
+	checkTexts(x)
 	var err error
 	x.response.Flush = x.flush
 	if x.sent, err = client.Respond(&x.response); err != nil {

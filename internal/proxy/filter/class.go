@@ -83,7 +83,7 @@ func (x *exchange) applyClass() {
 		h.Set("X-Original-URI", x.uri())
 	}
 	for _, header := range x.class.Headers.Request {
-		if value := header.Value.Expand(x.variable); header.Name == "Host" {
+		if value := x.expand(header.Value); header.Name == "Host" {
 			x.out.Host = cmp.Or(value, x.out.Host)
 		} else {
 			x.setForBackend(header.Name, value)
@@ -122,7 +122,7 @@ func setClassHeaders(x *exchange) {
 		}
 	}
 	for _, header := range all.Response {
-		replace(h, header.Name, header.Value.Expand(x.variable))
+		replace(h, header.Name, x.expand(header.Value))
 	}
 	if x.rule == nil && x.secure && all.HSTS != "" {
 		h.Set("Strict-Transport-Security", all.HSTS)

@@ -39,6 +39,7 @@ type exchange struct {
 	class     *model.Controller  // of the rule, or else of the port; nil unless that class was taken over
 	share     *model.RoutePolicy // of the chosen backend; nil if it has none
 	onlyHTTPS bool
+	texts     model.Expansion
 
 	clients *model.ClientAuth // of the host; may be nil
 	verdict *message.Verdict  // nil unless the client has shown a certificate that the host asks for

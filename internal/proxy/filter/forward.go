@@ -85,13 +85,13 @@ func (x *exchange) applyPolicy() {
 	policy, h := x.policy, &x.out.Header
 	x.out.Last = policy.Proxying.CloseBackend
 	if len(policy.Host) > 0 {
-		x.out.Host = cmp.Or(policy.Host.Expand(x.variable), "backend")
+		x.out.Host = cmp.Or(x.expand(policy.Host), "backend")
 	}
 	if policy.Access != nil && policy.Access.Basic != nil {
 		h.Del("Authorization") // the password is not for the backend, unless the rule sets this header
 	}
 	for _, header := range policy.RequestHeaders {
-		x.setForBackend(header.Name, header.Value.Expand(x.variable))
+		x.setForBackend(header.Name, x.expand(header.Value))
 	}
 	if policy.Access == nil || policy.Access.External == nil {
 		return
@@ -106,6 +106,9 @@ func (x *exchange) applyPolicy() {
 
 // forward gets the response of a backend. It is the last filter, and always answers.
 func forward(x *exchange) bool {
+	if checkTexts(x) {
+		return true
+	}
 	x.answer(0)
 	x.source = fromBackend
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {

@@ -7,7 +7,7 @@ func setHeaders(x *exchange) {
 	if len(policy.ResponseHeaders) > 0 && x.gateway == nil {
 		values = make([]string, 0, 16)
 		for _, header := range policy.ResponseHeaders {
-			values = append(values, header.Value.Expand(x.variable))
+			values = append(values, x.expand(header.Value))
 		}
 	}
 	if policy.Snippet != nil {

@@ -111,7 +111,7 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 		c.mirrors.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
 		return
 	}
-	target := cmp.Or(table.EscapeArgument(m.Path.Expand(x.variable), "#"), out.Path+out.Query)
+	target := cmp.Or(table.EscapeArgument(x.expand(m.Path), "#"), out.Path+out.Query)
 	if !strings.HasPrefix(target, "/") {
 		target = "/" + target // a variable must not change the host
 	}
@@ -123,6 +123,8 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 	}
 	c.request.Header.Add(passesHeader, mark)
 	switch {
+	case x.texts.Exceeded():
+		c.drop()
 	case m.WithoutBody:
 		c.send()
 	case out.Body.Stream == nil:

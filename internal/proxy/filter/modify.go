@@ -23,7 +23,7 @@ func applyShare(x *exchange) bool {
 // modifyRequest changes the host and the header for the backend as a route wants it.
 func (x *exchange) modifyRequest(p *model.RoutePolicy) {
 	if len(p.Host) > 0 {
-		x.out.Host = p.Host.Expand(x.variable)
+		x.out.Host = x.expand(p.Host)
 	}
 	if len(p.RequestHeaders) == 0 {
 		return
@@ -38,7 +38,7 @@ func (x *exchange) modifyRequest(p *model.RoutePolicy) {
 // modify sets, appends to and removes fields as the Gateway API defines it.
 func (x *exchange) modify(h *message.Header, changes []model.Header) {
 	for _, c := range changes {
-		f := message.Field{Name: c.Name, Value: c.Value.Expand(x.variable)}
+		f := message.Field{Name: c.Name, Value: x.expand(c.Value)}
 		if c.Add && f.Is("Set-Cookie") { // it is no list
 			*h = append(*h, f)
 			continue

@@ -18,7 +18,7 @@ func choosePool(x *exchange) bool {
 		x.call.ID = x.in.Header.Cookie(a.Cookie)
 	}
 	if by := x.policy.HashBy; len(by) > 0 {
-		x.call.Hashed, x.call.Key = true, by.Expand(x.variable)
+		x.call.Hashed, x.call.Key = true, x.expand(by)
 	}
 	b := x.sessionBackend()
 	if b == nil {

@@ -79,8 +79,8 @@ func (x *exchange) replace(r *model.Replacement, value string) (string, bool) {
 		return value, false
 	}
 	if r.Pattern == nil {
-		if rest, begins := strings.CutPrefix(value, r.From.Expand(x.variable)); begins {
-			return r.To.Expand(x.variable) + rest, true
+		if rest, begins := strings.CutPrefix(value, x.expand(r.From)); begins {
+			return x.expand(r.To) + rest, true
 		}
 		return value, false
 	}
@@ -88,7 +88,7 @@ func (x *exchange) replace(r *model.Replacement, value string) (string, bool) {
 	if groups == nil {
 		return value, false
 	}
-	return r.To.Expand(func(name string) string {
+	return x.texts.Of(r.To, func(name string) string {
 		if len(name) > 1 {
 			return x.value(name)
 		}
@@ -104,8 +104,8 @@ func (x *exchange) replaceDomain(r *model.Replacement, value string) (string, bo
 	if r == nil || r.Pattern != nil {
 		return x.replace(r, value)
 	}
-	if name := strings.TrimPrefix(value, "."); strings.EqualFold(name, r.From.Expand(x.variable)) {
-		return strings.TrimSuffix(value, name) + r.To.Expand(x.variable), true
+	if name := strings.TrimPrefix(value, "."); strings.EqualFold(name, x.expand(r.From)) {
+		return strings.TrimSuffix(value, name) + x.expand(r.To), true
 	}
 	return value, false
 }

@@ -16,7 +16,7 @@ func rewriteTarget(x *exchange) bool {
 		x.out.Path = x.rule.ChangePath(x.path, change)
 	}
 	if query := x.policy.RewriteQuery; len(query) > 0 {
-		if x.out.Query = query.Expand(x.escapedQuery); x.out.Query == "?" {
+		if x.out.Query = x.texts.Of(query, x.escapedQuery); x.out.Query == "?" {
 			x.out.Query = ""
 		}
 	}

@@ -37,7 +37,7 @@ func changeInput(x *exchange) bool {
 			if x.in.Header.Lists("Connection", change.Name) { // the client would have the new value removed
 				x.in.Header.Del("Connection")
 			}
-			replaceField(&x.in.Header, change.Name, change.Value.Expand(x.variable))
+			replaceField(&x.in.Header, change.Name, x.expand(change.Value))
 		}
 	}
 	return false

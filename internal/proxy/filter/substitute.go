@@ -9,9 +9,6 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// maxInserted bounds the values of the variables in all texts of sub_filter for one response.
-const maxInserted = 64 << 10
-
 var onlyHTML = []string{"text/html"}
 
 // substituteBody replaces texts in the response of a backend, as nginx's sub_filter does. A compressed one has none.
@@ -47,17 +44,10 @@ func substituteBody(x *exchange) {
 type textPair struct{ from, to string }
 
 func (x *exchange) expandPairs(all []model.TextPair) (pairs []textPair) {
-	size := 0
-	value := func(name string) string {
-		v := x.value(name)
-		if size += len(v); size > maxInserted {
-			return ""
-		}
-		return v
-	}
+	var texts model.Expansion // of its own, because the response is of use without these pairs
 	for _, p := range all {
-		from, to := p.From.Expand(value), p.To.Expand(value)
-		if from != "" && len(from) <= model.MaxSearched && size <= maxInserted {
+		from, to := texts.Of(p.From, x.variable), texts.Of(p.To, x.variable)
+		if from != "" && len(from) <= model.MaxSearched && !texts.Exceeded() {
 			pairs = append(pairs, textPair{from, to})
 		}
 	}

@@ -1,7 +1,9 @@
 package filter
 
 import (
+	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -10,6 +12,17 @@ import (
 	"minato/internal/model"
 	"minato/internal/route/table"
 )
+
+var errTooLong = errors.New("the values of variables are too long")
+
+// expand returns a text with the values for the request.
+func (x *exchange) expand(t model.Text) string { return x.texts.Of(t, x.variable) }
+
+// checkTexts refuses a request for which some text could not be expanded.
+func checkTexts(x *exchange) bool {
+	return x.texts.Exceeded() &&
+		x.refuse(http.StatusInternalServerError, "The variables in the rules for this address are too long.")
+}
 
 // value returns the value of a variable for the request, as nginx defines it.
 func (x *exchange) value(name string) string {
@@ -138,7 +151,7 @@ func (x *exchange) rareValue(name string) string {
 			}
 		}
 	case begins(model.MapVariable) && x.class != nil:
-		return x.class.Snippets.Maps[name].Value(x.variable)
+		return x.class.Snippets.Maps[name].Value(&x.texts, x.variable)
 	}
 	return ""
 }
@@ -164,10 +177,10 @@ func (x *exchange) escapedQuery(name string) string {
 func (x *exchange) address(t model.Text) string {
 	for i, part := range t {
 		if strings.Contains(part.Literal, "?") {
-			return t[:i+1].Expand(x.escaped) + t[i+1:].Expand(x.escapedQuery)
+			return x.texts.Of(t[:i+1], x.escaped) + x.texts.Of(t[i+1:], x.escapedQuery)
 		}
 	}
-	return t.Expand(x.escaped)
+	return x.texts.Of(t, x.escaped)
 }
 
 // uri returns the path and the query as the backend gets them without a rewrite. nginx has them as the client wrote

@@ -138,7 +138,11 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	if groups == nil && r.Regexp != nil { // only some backends read the path as that of this rule
 		return Path{}, ErrPath
 	}
-	to := r.Rewrite.Expand(func(group string) string { return groupOf(groups, group) })
+	var texts model.Expansion
+	to := texts.Of(r.Rewrite, func(group string) string { return groupOf(groups, group) })
+	if texts.Exceeded() {
+		return Path{}, ErrPath
+	}
 	return ParsePath(Escape("/" + strings.TrimPrefix(to, "/")))
 }
 

@@ -42,7 +42,7 @@ func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables
 	switch {
 	case errors.Is(err, ErrPath):
 		return first.refusal(400, "Bad Request", "The path is ambiguous.")
-	case err != nil:
+	case err != nil || r.texts.Exceeded():
 		return first.refusal(500, "Internal Server Error", "The rules for this address take too long.")
 	}
 	return out
@@ -171,7 +171,7 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 	}
 	groups, ofPath := r.groups, r.groupsOfPath
 	input := out.Policy.Snippet.Input
-	_, err := r.steps(func(name string) string { return afterInput(input, value, name) }, steps)
+	_, err := r.steps(func(name string) string { return r.afterInput(input, value, name) }, steps)
 	r.groups, r.groupsOfPath = groups, ofPath
 	if err != nil || r.answer == nil {
 		return err
@@ -193,13 +193,13 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 }
 
 // afterInput returns the value that a variable has after more_set_input_headers and more_clear_input_headers.
-func afterInput(changes []model.Header, value Variables, name string) string {
+func (r *runner) afterInput(changes []model.Header, value Variables, name string) string {
 	kind, header, _ := strings.Cut(strings.ReplaceAll(name, "_", "-"), "-")
 	for _, change := range slices.Backward(changes) {
 		start, wildcard := strings.CutSuffix(strings.ReplaceAll(strings.ToLower(change.Name), "_", "-"), "*")
 		switch names := func(h string) bool { return h == start || wildcard && strings.HasPrefix(h, start) }; {
 		case kind == "http" && names(header):
-			return change.Value.Expand(value)
+			return r.texts.Of(change.Value, value)
 		case kind == "cookie" && names(kind):
 			return ""
 		}
@@ -226,9 +226,7 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 		r.closed, r.answer = l.Closed, unavailable
 	case lacksSlash(l, r.Path.Match):
 		to := model.Text{{Literal: Escape(l.Path)}, {Variable: "is_args"}, {Variable: "args"}}
-		if err := r.give(value, 301, to, nil); err != nil {
-			return nil, err
-		}
+		r.give(value, 301, to, nil)
 	case nested.location != nil:
 		return r.enterLocation(value, nested.location, of, settings)
 	default:

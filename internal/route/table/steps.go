@@ -35,9 +35,6 @@ const RawTarget = "raw_request_uri"
 // AllFields comes before the variable for a header to get all its values. nginx joins them, so a condition sees each.
 const AllFields = "all_"
 
-// maxValue bounds variables and addresses, which steps could otherwise double again and again.
-const maxValue = 64 << 10
-
 // Value returns the value of a variable that snippets decide about. r may be nil.
 func (r *Run) Value(name string) (value string, ok bool) {
 	switch {
@@ -86,6 +83,7 @@ type runner struct {
 	rule, server *Rule // each may be nil
 	sent         Path  // by the client
 
+	texts    model.Expansion
 	rewrites int
 	moved    bool           // the location must be searched again
 	branch   *model.Snippet // of the last "if" that held
@@ -109,7 +107,8 @@ func (r *runner) value(request Variables, name string) string {
 	if strings.HasPrefix(name, model.MapVariable) {
 		for _, rule := range [...]*Rule{r.rule, r.server} {
 			if rule != nil && rule.Controller != nil {
-				return rule.Controller.Snippets.Maps[name].Value(func(name string) string { return r.value(request, name) })
+				return rule.Controller.Snippets.Maps[name].Value(&r.texts,
+					func(name string) string { return r.value(request, name) })
 			}
 		}
 	}
@@ -117,30 +116,17 @@ func (r *runner) value(request Variables, name string) string {
 	return request(name)
 }
 
-// expand is Text.Expand within maxValue.
-func expand(t model.Text, value Variables) (text string, err error) {
-	size := 0
-	text = t.Expand(func(name string) string {
-		v := value(name)
-		if size += len(v); size > maxValue {
-			err = errTooLong
-			return ""
-		}
-		return v
-	})
-	return text, err
-}
-
 // steps runs steps until one of them stops the others.
 func (r *runner) steps(value Variables, all []model.SnippetStep) (stopped bool, err error) {
 	for _, s := range all {
 		switch {
 		case s.Set != nil:
-			err = r.set(value, s.Set)
+			r.set(value, s.Set)
 		case s.Rewrite != nil:
 			stopped, err = r.rewrite(value, s.Rewrite)
 		case s.Return != nil:
-			return true, r.give(value, s.Return.Status, s.Return.Location, s.Return.Body)
+			r.give(value, s.Return.Status, s.Return.Location, s.Return.Body)
+			return true, nil
 		case s.If != nil:
 			stopped, err = r.choose(value, s.If)
 		default:
@@ -153,14 +139,13 @@ func (r *runner) steps(value Variables, all []model.SnippetStep) (stopped bool, 
 	return false, nil
 }
 
-func (r *runner) set(value Variables, s *model.SnippetSet) error {
-	text, err := expand(s.Value, value)
+func (r *runner) set(value Variables, s *model.SnippetSet) {
+	text := r.texts.Of(s.Value, value)
 	if s.Variable == "args" {
 		r.setQuery("?" + text)
 	} else {
 		r.assign(s.Variable, text)
 	}
-	return err
 }
 
 func (r *runner) assign(name, value string) {
@@ -182,9 +167,7 @@ func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err 
 	if c.Pattern != nil {
 		holds, err = r.match(c.Pattern, subject, c.Variable == "uri" || c.Variable == "document_uri")
 	} else if c.Compares {
-		var other string
-		other, err = expand(c.Value, value)
-		holds = subject == other
+		holds = subject == r.texts.Of(c.Value, value)
 	}
 	if err != nil || holds == c.Negated {
 		return false, err
@@ -217,16 +200,11 @@ func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool
 		return false, err
 	}
 	if w.Status != 0 {
-		return true, r.give(value, w.Status, slices.Concat(w.Path, w.Query), nil)
+		r.give(value, w.Status, slices.Concat(w.Path, w.Query), nil)
+		return true, nil
 	}
-	to, err := expand(w.Path, value)
-	if err != nil {
-		return true, err
-	}
-	query, err := expand(w.Query, func(name string) string { return r.inQuery(name, value(name)) })
-	if err != nil {
-		return true, err
-	}
+	to := r.texts.Of(w.Path, value)
+	query := r.texts.Of(w.Query, func(name string) string { return r.inQuery(name, value(name)) })
 	// nginx would keep "..", so the location would not be the one for the path that the backend reads.
 	if hasSteps(to) {
 		return true, ErrPath
@@ -238,19 +216,18 @@ func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool
 }
 
 // give answers the request. The texts are expanded now, because later steps could change their variables.
-func (r *runner) give(value Variables, status int, location, body model.Text) error {
+func (r *runner) give(value Variables, status int, location, body model.Text) {
 	query := slices.IndexFunc(location, func(p model.TextPart) bool { return strings.Contains(p.Literal, "?") })
 	if query < 0 {
 		query = len(location)
 	}
-	path, pathErr := expand(location[:query], func(name string) string { return r.inPath(name, value(name)) })
-	rest, restErr := expand(location[query:], func(name string) string { return r.inQuery(name, value(name)) })
-	text, textErr := expand(body, value)
+	path := r.texts.Of(location[:query], func(name string) string { return r.inPath(name, value(name)) })
+	rest := r.texts.Of(location[query:], func(name string) string { return r.inQuery(name, value(name)) })
+	text := r.texts.Of(body, value)
 	r.answer = &model.Answer{Status: status, Body: model.Text{{Literal: text}}}
 	if len(location) > 0 {
 		r.answer.Location = model.Text{{Literal: path + rest}}
 	}
-	return cmp.Or(pathErr, restErr, textErr)
 }
 
 // ofPath reports whether a variable is a part of the path, and so has lost its escapes.
