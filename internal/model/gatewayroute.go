@@ -84,6 +84,15 @@ type RouteRule struct {
 	Problem  string
 	Backends []RouteBackend
 	Mirrors  []RouteMirror
+	Auth     *RouteBackend // the server of the filter ExternalAuth; nil: there is none
+}
+
+// AuthFilter is the filter ExternalAuth.
+type AuthFilter struct {
+	Prefix  string   // of the path for the server
+	Headers []string // that the server gets
+	MaxBody int64    // the server gets the body, and a larger one is refused; 0: it gets none
+	Late    bool     // it comes after the filter that changes the headers of the request
 }
 
 // RouteMatch selects requests. A GRPCRoute's method is a path here.

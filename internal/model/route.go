@@ -136,6 +136,8 @@ type ExternalAuth struct {
 
 	Cache     *AuthCache // nil: the server is asked about every request
 	HeaderMap ObjectName // a ConfigMap whose headers package source adds to Set; zero: none
+
+	Filter *AuthFilter // nil: it is auth-url. Otherwise only Headers counts of the fields above, and none means all
 }
 
 // Header is a header that is set in place of one of the same name.

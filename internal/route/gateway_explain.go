@@ -58,6 +58,8 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 	}
 	if spec.Problem != "" {
 		e.Failure, e.Shares = spec.Problem, nil
+	} else if spec.Auth != nil && !p.poolOf(*spec.Auth, model.TCP).Ready() {
+		e.Failure, e.Shares = "the server of ExternalAuth, "+BackendName(*spec.Auth)+", has no ready endpoint", nil
 	} else if len(e.Shares) == 0 {
 		e.Failure = "the rule has no backend with a weight"
 	}

@@ -176,7 +176,11 @@ func BackendName(b model.RouteBackend) string {
 
 // Filters lists what happens to the requests of a rule, besides the choice of a backend.
 func Filters(r *model.RouteRule) []string {
-	all := policyFilters(r.Policy)
+	var all []string
+	if r.Auth != nil {
+		all = append(all, "let in only the requests that "+BackendName(*r.Auth)+" allows")
+	}
+	all = append(all, policyFilters(r.Policy)...)
 	for _, m := range r.Mirrors {
 		text := "mirror to " + BackendName(m.Backend)
 		if m.Weight < m.Total {

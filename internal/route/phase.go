@@ -36,13 +36,13 @@ func withdrawRule(r, next *table.Rule) *table.Rule {
 		return nil
 	case !next.Restricts():
 		return r
-	case next.Stops(), slices.Equal(r.Backends, next.Backends) && r.ErrorPool == next.ErrorPool:
+	case next.Stops(), slices.Equal(r.Backends, next.Backends) && r.ErrorPool == next.ErrorPool && r.SameAuthPool(next):
 		return next // it needs no new pool
 	case r.Closed() || !next.Covers(r):
 		return r
 	}
 	out, policy := *r, *r.Policy
-	out.Policy, policy.Access = &policy, next.Policy.Access
+	out.Policy, policy.Access, out.AuthPool = &policy, next.Policy.Access, next.AuthPool
 	return &out
 }
 

@@ -20,6 +20,9 @@ func checkAccess(x *exchange) bool {
 	if a == nil {
 		return false
 	}
+	if x.rule.AuthPool != nil {
+		return checkAuthFilter(x, a.External.Filter)
+	}
 	d := judge(x, a)
 	if d == nil {
 		return false

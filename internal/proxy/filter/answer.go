@@ -31,7 +31,7 @@ func giveAnswer(x *exchange) bool {
 	a := x.policy.Answer
 	switch {
 	case x.policy.Redirect != nil:
-		return x.redirectAs(x.policy.Redirect)
+		return checkAccess(x) || x.redirectAs(x.policy.Redirect)
 	case a == nil:
 		return false
 	case a.Status == closeSilently:

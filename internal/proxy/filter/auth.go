@@ -16,10 +16,6 @@ import (
 // checkExternal asks the server of auth-url. Only a status from 200 to 299 lets the request in.
 func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 	answer, err := askExternal(x, e)
-	if err != nil {
-		x.debug("ingress: authentication failed", err)
-		return &denial{status: http.StatusInternalServerError, text: "The server for authentication did not answer."}
-	}
 	status, header := answer.Status, answer.Header
 	x.authHeader = header
 	switch {
@@ -30,7 +26,16 @@ func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 	case status == http.StatusForbidden:
 		return &denial{status: status, text: "The server for authentication has refused this request."}
 	}
-	x.debug("ingress: authentication failed", fmt.Errorf("the server answered with status %d", status))
+	return x.authFailure(answer, err)
+}
+
+// authFailure is for a server that has not decided about the request.
+func (x *exchange) authFailure(answer upstream.Answer, err error) *denial {
+	if err != nil {
+		x.debug("ingress: authentication failed", err)
+		return &denial{status: http.StatusInternalServerError, text: "The server for authentication did not answer."}
+	}
+	x.debug("ingress: authentication failed", fmt.Errorf("the server answered with status %d", answer.Status))
 	return &denial{status: http.StatusInternalServerError, text: "The server for authentication has failed."}
 }
 
@@ -65,9 +70,7 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	r := &message.Request{Method: cmp.Or(e.Method, http.MethodGet), Header: slices.Clone(x.in.Header)}
 	r.SetTarget(table.EscapeArgument(x.expand(e.Path), "#"))
 	r.Header.DelHopByHop()
-	if password, has := x.in.Header.Lookup("Proxy-Authorization"); has { // the server decides for this proxy
-		r.Header.Add("Proxy-Authorization", password)
-	}
+	x.keepProxyPassword(&r.Header)
 	r.Header = slices.DeleteFunc(r.Header, func(f message.Field) bool {
 		// Some servers let in whoever writes a public path into X-Forwarded-Uri.
 		return x.withholds(f.Name) || strings.HasPrefix(strings.ToLower(dashes.Replace(f.Name)), "x-forwarded-")
@@ -115,3 +118,40 @@ func askAsNginx(x *exchange, e *model.ExternalAuth, r *message.Request) {
 		replace(&r.Header, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
 	}
 }
+
+// keepProxyPassword adds a header that ends at this proxy, because the server decides for it.
+func (x *exchange) keepProxyPassword(h *message.Header) {
+	if password, has := x.in.Header.Lookup("Proxy-Authorization"); has {
+		h.Add("Proxy-Authorization", password)
+	}
+}
+
+// passAuthHeaders gives the backend the headers of the server's answer. e may be nil.
+func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
+	if e == nil {
+		return
+	}
+	names := slices.Clip(e.Headers)
+	if e.Filter != nil && len(names) == 0 {
+		for _, f := range x.authHeader {
+			if !aboutTheAnswer.Has(f.Name) {
+				names = append(names, f.Name)
+			}
+		}
+	}
+	// A value of the client's would be a lie, in any spelling: see unforwarded.
+	x.out.Header = slices.DeleteFunc(x.out.Header, func(f message.Field) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return sameToBackends(name, f.Name) })
+	})
+	for _, f := range x.authHeader {
+		for _, name := range names {
+			if f.Is(name) && !f.Is("Host") {
+				x.out.Header.Add(name, f.Value)
+				break
+			}
+		}
+	}
+}
+
+// aboutTheAnswer are headers that would change the meaning of the client's request.
+var aboutTheAnswer = message.NewNames("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader)

@@ -27,7 +27,7 @@ func limitBody(x *exchange) bool {
 // takeBody reads a small body, and one that is to be buffered. It prepares any other for streaming.
 func takeBody(x *exchange) bool {
 	in := x.in.Body
-	if in.Stream == nil {
+	if in.Stream == nil || x.out.Body.Bytes != nil { // checkAuthFilter may have read it
 		return false
 	}
 	silence := max(x.chain.Silence, x.pool.Upstream.Read) // who may answer late may be asked slowly
@@ -71,7 +71,7 @@ func (x *exchange) streamBody(from message.Stream, silence time.Duration) {
 func (x *exchange) failBody(err error) bool {
 	switch {
 	case errors.Is(err, errTooLarge):
-		return x.refuse(http.StatusRequestEntityTooLarge, "The request is larger than its Ingress allows.")
+		return x.refuse(http.StatusRequestEntityTooLarge, "The request is larger than its rule allows.")
 	case wire.Timeout(err):
 		return x.refuse(http.StatusRequestTimeout, "The request did not come to its end.")
 	case !errors.Is(err, message.ErrFraming) && (errors.Is(err, io.ErrUnexpectedEOF) || x.ctx.Err() != nil):

@@ -3,7 +3,6 @@ package filter
 import (
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"minato/internal/model"
@@ -94,7 +93,7 @@ func (x *exchange) describeCertificate(h *message.Header) {
 	}
 	for _, header := range certificateHeaders {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
-			return len(f.Name) == len(header.name) && strings.EqualFold(dashes.Replace(f.Name), header.name)
+			return sameToBackends(f.Name, header.name)
 		})
 		if header.name == "ssl-client-cert" && !x.clients.Pass {
 			continue

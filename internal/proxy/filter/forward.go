@@ -5,14 +5,15 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 )
 
-// buildHeader makes the header for the backend. It is that of ingress-nginx with its defaults: what the client says of
-// itself is replaced, because anybody can write anything there.
-func buildHeader(x *exchange) bool {
-	in, out := x.in, &x.out
-	h := append(out.Header.Reset(), in.Header...)
+// forwardedHeader appends the header for other servers to h. It is that of ingress-nginx with its defaults: what the
+// client says of itself is replaced, because anybody can write anything there.
+func (x *exchange) forwardedHeader(h message.Header) message.Header {
+	in := x.in
+	h = append(h, in.Header...)
 	h.DelHopByHop()
 	h = slices.DeleteFunc(h, func(f message.Field) bool { return replaced.Has(f.Name) || x.withholds(f.Name) })
 	h.Add("X-Request-ID", x.requestID())
@@ -34,7 +35,13 @@ func buildHeader(x *exchange) bool {
 	}
 	x.describeCertificate(&h)
 	x.addPass(&h)
-	out.Header, out.Host, out.Informer = h, cmp.Or(in.Host, "backend"), x.responder
+	return h
+}
+
+// buildHeader makes the header for the backend.
+func buildHeader(x *exchange) bool {
+	in, out := x.in, &x.out
+	out.Header, out.Host, out.Informer = x.forwardedHeader(out.Header.Reset()), cmp.Or(in.Host, "backend"), x.responder
 	if out.Upgrade = in.Upgrade; tunnelsHTTP(in.Upgrade) {
 		out.Upgrade = ""
 	}
@@ -43,10 +50,20 @@ func buildHeader(x *exchange) bool {
 	} else if x.class != nil {
 		x.applyClass()
 	}
-	if x.gateway != nil {
-		x.modifyRequest(x.policy)
-	} else {
+	var auth *model.ExternalAuth
+	if a := x.policy.Access; a != nil {
+		auth = a.External
+	}
+	switch {
+	case x.gateway == nil:
 		x.applyPolicy()
+		x.passAuthHeaders(auth)
+	case auth != nil && !auth.Filter.Late:
+		x.passAuthHeaders(auth)
+		x.modifyRequest(x.policy)
+	default:
+		x.modifyRequest(x.policy)
+		x.passAuthHeaders(auth)
 	}
 	if x.failure != 0 {
 		x.describeFailure()
@@ -92,15 +109,6 @@ func (x *exchange) applyPolicy() {
 	}
 	for _, header := range policy.RequestHeaders {
 		x.setForBackend(header.Name, x.expand(header.Value))
-	}
-	if policy.Access == nil || policy.Access.External == nil {
-		return
-	}
-	for _, name := range policy.Access.External.Headers {
-		h.Del(name) // a value of the client's would be a lie
-		for value := range x.authHeader.Values(name) {
-			h.Add(name, value)
-		}
 	}
 }
 

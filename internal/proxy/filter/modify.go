@@ -59,6 +59,11 @@ func (x *exchange) modify(h *message.Header, changes []model.Header) {
 
 var dashes = strings.NewReplacer("_", "-", ".", "-")
 
+// sameToBackends reports whether some backends take two names of headers for the same.
+func sameToBackends(a, b string) bool {
+	return len(a) == len(b) && strings.EqualFold(dashes.Replace(a), dashes.Replace(b))
+}
+
 // aliasesOwn reports whether a backend could take a client's header for one that the proxy or the route decides about.
 // See unforwarded.
 func (x *exchange) aliasesOwn(name string) bool {

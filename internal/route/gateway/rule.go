@@ -23,6 +23,9 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 			base.Policy, base.Backends = noPolicy, []table.Backend{{Weight: 1, Source: r.Ref, Status: invalid}}
 		} else {
 			base.Backends, base.Mirrors = backends(r.Ref, rule.Backends, g), mirrors(rule.Mirrors, g)
+			if rule.Auth != nil {
+				base.AuthPool = new(pool(*rule.Auth, g))
+			}
 		}
 		base.AnswerProtects = base.Policy.Redirect == nil &&
 			!slices.ContainsFunc(base.Backends, func(b table.Backend) bool { return b.Status == 0 || b.Policy != nil })

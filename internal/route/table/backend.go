@@ -110,6 +110,9 @@ func (r *Rule) Pools() (all []PoolUse) {
 	for _, m := range r.Mirrors {
 		all = append(all, PoolUse{m.Pool, r.Source})
 	}
+	if r.AuthPool != nil {
+		all = append(all, PoolUse{*r.AuthPool, r.Source})
+	}
 	if !r.ErrorPool.IsZero() {
 		all = append(all, PoolUse{r.ErrorPool, r.Source})
 	}

@@ -2,6 +2,7 @@ package table
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 
 	"minato/internal/model"
@@ -24,15 +25,21 @@ func (r *Rule) Covers(o *Rule) bool {
 		return true
 	case o.Stops() || a == nil:
 		return false
-	case a == b:
+	case a == b && r.SameAuthPool(o):
 		return true
 	}
 	allow := len(b.Allow) == 0 || len(a.Allow) > 0 && model.Covers(b.Allow, a.Allow)
 	basic := b.Basic == nil || a.Basic != nil && r.Source.Namespace == o.Source.Namespace &&
 		a.Basic.Secret == b.Basic.Secret
 	external := b.External == nil || a.External != nil && a.External.Host == b.External.Host &&
-		slices.Equal(a.External.Path, b.External.Path)
+		slices.Equal(a.External.Path, b.External.Path) && r.SameAuthPool(o) &&
+		reflect.DeepEqual(a.External.Filter, b.External.Filter)
 	return !a.Any && allow && model.Covers(a.Deny, b.Deny) && basic && external
+}
+
+// SameAuthPool reports whether two rules have the same AuthPool, or none.
+func (r *Rule) SameAuthPool(o *Rule) bool {
+	return r.AuthPool == o.AuthPool || r.AuthPool != nil && o.AuthPool != nil && *r.AuthPool == *o.AuthPool
 }
 
 // stricterOf chooses between the results for two readings of a path. A rule that keeps requests out also gets those

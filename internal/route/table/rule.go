@@ -47,6 +47,7 @@ type Rule struct {
 	// ErrorPool answers the statuses in Policy.Errors. With Policy.DefaultBackend, it also answers all requests while
 	// no endpoint is ready. It is zero if the rule has no such pool.
 	ErrorPool PoolName
+	AuthPool  *PoolName // the server of the filter ExternalAuth; nil: there is none
 }
 
 // Rank says how specific a match is. Its numbers are compared in turn, and the greater one comes first.

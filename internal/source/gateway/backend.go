@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -30,6 +31,12 @@ func (b *backends) resolve(rules []model.RouteRule) []model.RouteRule {
 		r.Backends, r.Mirrors = slices.Clone(r.Backends), slices.Clone(r.Mirrors)
 		for k := range r.Backends {
 			b.resolveOne(&r.Backends[k], r.Policy.Upstream)
+		}
+		if r.Auth != nil {
+			r.Auth = new(*r.Auth)
+			if b.resolveOne(r.Auth, model.Upstream{}); r.Auth.Problem != "" {
+				r.Problem = cmp.Or(r.Problem, "the server of ExternalAuth cannot be asked: "+r.Auth.Problem)
+			}
 		}
 		for k := range r.Mirrors {
 			b.resolveOne(&r.Mirrors[k].Backend, r.Policy.Upstream)

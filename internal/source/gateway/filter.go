@@ -46,6 +46,8 @@ func (r *ruleReader) filters(api []v1.HTTPRouteFilter, p *model.RoutePolicy,
 			p.Redirect = r.redirect(f.RequestRedirect, matches)
 		case f.Type == v1.HTTPRouteFilterURLRewrite && f.URLRewrite != nil:
 			p.Host, p.NewPath = literal(text(f.URLRewrite.Hostname, "")), r.pathChange(f.URLRewrite.Path, matches)
+		case f.Type == v1.HTTPRouteFilterExternalAuth && f.ExternalAuth != nil:
+			p.Access = r.externalAuth(f.ExternalAuth, seen[v1.HTTPRouteFilterRequestHeaderModifier])
 		case f.Type == v1.HTTPRouteFilterCORS && f.CORS != nil:
 			p.CORS = cors(f.CORS)
 		default:
@@ -60,7 +62,7 @@ func (r *ruleReader) filters(api []v1.HTTPRouteFilter, p *model.RoutePolicy,
 	return mirrors
 }
 
-// mayProtect reports whether a rule has a filter that minato lacks, and that may ask for a login.
+// mayProtect reports whether a rule has a filter that may ask for a login.
 func (r *ruleReader) mayProtect(api []v1.HTTPRouteFilter) bool {
 	return r.refusal != nil || slices.ContainsFunc(api, func(f v1.HTTPRouteFilter) bool {
 		return f.Type == v1.HTTPRouteFilterExtensionRef || f.Type == v1.HTTPRouteFilterExternalAuth
@@ -160,6 +162,24 @@ func (r *ruleReader) mirror(api *v1.HTTPRequestMirrorFilter) model.RouteMirror {
 		r.unsupported("a mirror cannot get %d of %d requests", m.Weight, m.Total)
 	}
 	return m
+}
+
+func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *model.Access {
+	if api.ExternalAuthProtocol != v1.HTTPRouteExternalAuthHTTPProtocol {
+		r.unsupported("the filter ExternalAuth supports only the protocol HTTP, not %q", api.ExternalAuthProtocol)
+	}
+	http := ptr.Deref(api.HTTPAuthConfig, v1.HTTPAuthConfig{})
+	f := &model.AuthFilter{Prefix: strings.TrimSuffix("/"+strings.Trim(http.Path, "/"), "/"), Late: late,
+		Headers: append([]string{"Authorization"}, http.AllowedRequestHeaders...),
+		MaxBody: int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize)}
+	r.validPath(f.Prefix + "/")
+	for _, name := range slices.Concat(f.Headers, http.AllowedResponseHeaders) {
+		if !validName(name) || strings.Contains(name, "*") {
+			r.unsupported("%q in the filter ExternalAuth is not the name of a header", name)
+		}
+	}
+	r.auth = new(r.backend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil))
+	return &model.Access{External: &model.ExternalAuth{Filter: f, Headers: http.AllowedResponseHeaders, Cookies: true}}
 }
 
 func cors(api *v1.HTTPCORSFilter) *model.CORS {

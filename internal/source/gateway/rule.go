@@ -33,10 +33,11 @@ type findings struct {
 type ruleReader struct {
 	findings
 	route     model.ObjectRef
-	index     int      // of the present rule
-	regexSize int      // of all expressions so far
-	refusal   *problem // of all rules
-	failure   *problem // the first one of the present rule
+	index     int                 // of the present rule
+	regexSize int                 // of all expressions so far
+	refusal   *problem            // of all rules
+	failure   *problem            // the first one of the present rule
+	auth      *model.RouteBackend // of its filter ExternalAuth
 }
 
 func (r *ruleReader) fail(p *problem) { r.failure = cmp.Or(r.failure, p) }
@@ -95,7 +96,7 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []model.RouteRule {
 	rules := make([]model.RouteRule, len(api))
 	for i := range api {
-		r.index, r.failure = i, r.refusal
+		r.index, r.failure, r.auth = i, r.refusal, nil
 		if rules[i] = read(api[i]); r.failure == nil {
 			continue
 		}
@@ -139,6 +140,7 @@ func (r *ruleReader) httpRule(api v1.HTTPRouteRule) model.RouteRule {
 	if len(api.Filters) > 0 || api.Timeouts != nil || api.Retry != nil || api.SessionPersistence != nil {
 		rule.Policy = new(model.RoutePolicy)
 		rule.Mirrors = r.filters(api.Filters, rule.Policy, rule.Matches)
+		rule.Auth = r.auth
 		r.timeouts(api.Timeouts, rule.Policy)
 		rule.Policy.Retry, rule.Policy.Affinity = r.retry(api.Retry), r.session(api.SessionPersistence)
 	}
@@ -186,6 +188,9 @@ func (r *ruleReader) backend(api v1.BackendRef, filters []v1.HTTPRouteFilter,
 		b.Policy = new(model.RoutePolicy)
 		if mirrors := r.filters(filters, b.Policy, matches); len(mirrors) > 0 {
 			r.unsupported("RequestMirror is not supported in a backendRef; move it to the filters of the rule")
+		}
+		if b.Policy.Access != nil {
+			r.unsupported("ExternalAuth is not supported in a backendRef; move it to the filters of the rule")
 		}
 	}
 	return b
