@@ -139,11 +139,12 @@ type Gateway struct {
 
 	// Conditions have Programmed only if it is false whatever the addresses and the proxies do. The same holds for the
 	// conditions of listeners and ListenerSets.
-	Conditions Conditions
-	Listeners  []*Listener    // its own, in their order
-	Sets       []*ListenerSet // all that name it, also those that are not accepted; the oldest first
-	Ports      []GatewayPort  // of the valid listeners, sorted; none unless it is accepted
-	Addresses  []netip.Addr   // that it asks for
+	Conditions   Conditions
+	Listeners    []*Listener    // its own, in their order
+	Sets         []*ListenerSet // all that name it, also those that are not accepted; the oldest first
+	Ports        []GatewayPort  // of the valid listeners, sorted; none unless it is accepted
+	Addresses    []netip.Addr   // that it asks for
+	SourceRanges []netip.Prefix // of its clients, for the Service in front; none: that Service decides
 	// Labels and Annotations are spec.infrastructure, for the objects that are made for it.
 	Labels, Annotations map[string]string
 	ClientCertificate   *Certificate // that backends with TLS get to see; nil: none

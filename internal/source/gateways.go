@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"minato/internal/model"
 	"minato/internal/source/gateway"
@@ -17,9 +18,17 @@ import (
 // that does not read it waits for nothing.
 type GatewayObjects map[string]*Objects[*gateway.Object]
 
+// ReadGateway converts an object of any of gateway.AllKinds.
+func ReadGateway(u *unstructured.Unstructured) (*gateway.Object, error) {
+	return gateway.Read(u, func(key, value string) bool {
+		kind, _ := demanded(key, value)
+		return kind == demandPaths || kind == demandHosts
+	})
+}
+
 func newGatewayObjects() GatewayObjects {
 	all := GatewayObjects{}
-	for _, k := range gateway.Kinds() {
+	for _, k := range gateway.AllKinds() {
 		all[k.Name] = new(objects(func(o *gateway.Object) model.ObjectName { return o.Ref.ObjectName }))
 		all[k.Name].listed = true
 	}
@@ -107,7 +116,11 @@ func (w *world) commitGateways(out *model.GatewayAPI) {
 			return
 		}
 	}
+	var unread []string
 	for kind, s := range w.GatewayAPI {
+		if s.refused {
+			unread = append(unread, kind)
+		}
 		if len(s.changed) == 0 {
 			continue
 		}
@@ -115,6 +128,8 @@ func (w *world) commitGateways(out *model.GatewayAPI) {
 			w.gateways.Set(model.ObjectRef{Kind: kind, ObjectName: name}, s.known[name])
 		}
 	}
+	slices.Sort(unread)
+	w.gateways.SetUnread(unread)
 	w.gateways.Commit(w.cluster(), out)
 	if !out.Known {
 		out.Known = true

@@ -8,6 +8,11 @@
 {{- $name := print .account "-gateways" -}}
 {{- $routes := list "httproutes" "grpcroutes" "tlsroutes" "tcproutes" "udproutes" -}}
 {{- $written := concat (list "gatewayclasses" "gateways" "listenersets" "backendtlspolicies") $routes -}}
+{{- $vendors := dict "gateway.envoyproxy.io" (list "securitypolicies" "clienttrafficpolicies")
+  "gateway.kgateway.dev" (list "trafficpolicies") "agentgateway.dev" (list "agentgatewaypolicies")
+  "security.istio.io" (list "authorizationpolicies" "requestauthentications") "kuadrant.io" (list "authpolicies")
+  "networking.gke.io" (list "gcpbackendpolicies") "gateway.solo.io" (list "routeoptions")
+  "microgateway.airlock.com" (list "accesscontrolpolicies") "application-networking.k8s.aws" (list "iamauthpolicies") -}}
 # The account writes Services and EndpointSlices in all namespaces. This policy limits it to those of Gateways.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -90,7 +95,14 @@ rules:
   {{- range append $written "referencegrants" }}
   - {{ . }}.gateway.networking.k8s.io
   {{- end }}
+  {{- range $group, $resources := $vendors }}{{ range $resources }}
+  - {{ . }}.{{ $group }}
+  {{- end }}{{ end }}
   verbs: [watch]
+# minato cannot enforce these policies, so it closes what they protect.
+{{- range $group, $resources := $vendors }}
+- {apiGroups: [{{ $group }}], resources: [{{ join ", " $resources }}], verbs: [list, watch]}
+{{- end }}
 - apiGroups: [""]
   resources: [namespaces] # listeners select them by their labels
   verbs: [list, watch]

@@ -279,7 +279,7 @@ func (o *Objects) gatewayObject(doc []byte) error {
 	if err := u.UnmarshalJSON(doc); err != nil {
 		return err
 	}
-	read, err := gateway.Read(&u)
+	read, err := source.ReadGateway(&u)
 	if err != nil {
 		return err
 	}

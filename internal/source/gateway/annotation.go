@@ -1,9 +1,13 @@
 package gateway
 
 import (
+	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
@@ -17,7 +21,7 @@ const (
 func (r *ruleReader) annotations(all map[string]string) {
 	for key, value := range all {
 		switch {
-		case key == kongPlugins && strings.TrimSpace(value) != "":
+		case key == kongPlugins && strings.TrimSpace(value) != "" && all[serveAnyway] != "true":
 			r.refusal = problemf(v1.RouteReasonUnsupportedValue,
 				"minato does not have the plugins in the annotation %s, so nothing reaches the backends", key)
 		case strings.HasPrefix(key, kongPrefix):
@@ -25,4 +29,49 @@ func (r *ruleReader) annotations(all map[string]string) {
 		}
 	}
 	slices.Sort(r.ignored)
+}
+
+// serveAnyway is the annotation by which an owner does without the protection that minato cannot give.
+const serveAnyway = "minato.io/serve-unprotected"
+
+// annotated has what the annotations of an object say about protection.
+type annotated struct {
+	protecting []string // each as "the annotation NAME"
+	anyway     bool
+	ranges     string // of the clients of a Gateway
+}
+
+// readAnnotations also reads those in spec.infrastructure. It returns nil if none matters.
+func readAnnotations(u *unstructured.Unstructured, protects func(key, value string) bool) *annotated {
+	own := u.GetAnnotations()
+	forService, _, _ := unstructured.NestedStringMap(u.Object, "spec", "infrastructure", "annotations")
+	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
+	a := annotated{anyway: own[serveAnyway] == "true", ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges]))}
+	for _, all := range []map[string]string{own, forService} {
+		for key, value := range all {
+			if protects(key, value) {
+				a.protecting = append(a.protecting, "the annotation "+key)
+			}
+		}
+	}
+	if slices.Sort(a.protecting); len(a.protecting) == 0 && !a.anyway && a.ranges == "" {
+		return nil
+	}
+	return &a
+}
+
+// sourceRanges reads the ranges of a Gateway. a may be nil.
+func (a *annotated) sourceRanges() (all []netip.Prefix, invalid *problem) {
+	if a == nil || a.ranges == "" {
+		return nil, nil
+	}
+	for text := range strings.SplitSeq(strings.TrimSuffix(a.ranges, ","), ",") {
+		p, err := netip.ParsePrefix(strings.TrimSpace(text))
+		if err != nil || p.Addr().Is4In6() {
+			return nil, problemf(v1.GatewayReasonInvalidParameters, "%q in the annotation %s is not a range such as "+
+				"192.0.2.0/24", strings.TrimSpace(text), corev1.AnnotationLoadBalancerSourceRangesKey)
+		}
+		all = append(all, p.Masked())
+	}
+	return all, nil
 }

@@ -65,7 +65,10 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 	}
 	found := ptr.Deref(j.route.findings, findings{})
 	b.unresolved = slices.Clip(found.unresolved)
+	j.foreign = j.AdoptAll &&
+		!slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool { return ours(j.out.Gateway(p.Gateway)) })
 	r.Rules = b.resolve(r.Rules)
+	j.closeRules(r.Rules, &found)
 	for i := range r.Parents {
 		if p := &r.Parents[i]; p.Served {
 			p.Conditions = j.routeConditions(found, refusals[i], b.unresolved)

@@ -82,7 +82,11 @@ func (b *backends) port(backend *model.RouteBackend) (model.Port, *problem) {
 		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "%s has no %s port %d", to,
 			strings.ToUpper(protocol.String()), backend.Port)
 	}
-	return svc.Ports[i], nil
+	p := protection{owner: b.spec}
+	if !b.foreign {
+		b.addNaming(&p, to)
+	}
+	return svc.Ports[i], p.closes(svc.Ports[i].Name)
 }
 
 // chooseProtocol says how the proxy talks to a backend, by its appProtocol and its BackendTLSPolicy.

@@ -16,4 +16,5 @@
 //	attach.go     attaches a route to its parents
 //	backend.go    looks up the backends of a route
 //	policy.go     joins BackendTLSPolicies
+//	protection.go finds what minato cannot enforce: policies of other vendors (vendor.go), and annotations
 package gateway

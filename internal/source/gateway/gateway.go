@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"reflect"
@@ -117,6 +118,11 @@ func (j *join) joinGateway() *model.Gateway {
 	refusal := j.readSettings(g, class)
 	own := j.listenersOf(j.vertex, j.gateway.Listeners)
 	all := append([]*listeners{own}, j.listenersOfSets(sets)...)
+	for _, set := range all[1:] {
+		for _, l := range set.all {
+			l.refusal = cmp.Or(l.refusal, own.protection.closes(""))
+		}
+	}
 	findConflicts(all)
 	for _, l := range all {
 		l.finish(refusal)
@@ -155,6 +161,9 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 	var all problems
 	infrastructure := ptr.Deref(j.gateway.Infrastructure, v1.GatewayInfrastructure{})
 	g.Labels, g.Annotations = stringMap(infrastructure.Labels), stringMap(infrastructure.Annotations)
+	var invalid *problem
+	g.SourceRanges, invalid = j.annotated.sourceRanges()
+	all.add(invalid)
 	for _, api := range j.gateway.Addresses {
 		kind := text(api.Type, string(v1.IPAddressType))
 		switch a, err := netip.ParseAddr(api.Value); {
@@ -196,7 +205,7 @@ func (j *join) listenersOfSets(sets []*vertex) (all []*listeners) {
 	}
 	for _, set := range sets {
 		if !j.admits(allowed, set.Ref.Namespace) {
-			all = append(all, &listeners{owner: set,
+			all = append(all, &listeners{owner: set, protection: protection{owner: set.spec},
 				refused: fmt.Sprintf("%s takes ListenerSets %s; see its allowedListeners", j.Ref, allowed)})
 			continue
 		}
@@ -211,7 +220,7 @@ func (j *join) listenersOfSets(sets []*vertex) (all []*listeners) {
 
 // gatewayConditions also gives the Gateway its certificate for backends.
 func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *problem) model.Conditions {
-	var ignored []string
+	ignored := append(own.protection.ignored(), j.unreadPolicies()...)
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
 	}
@@ -226,7 +235,8 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 		accepted = j.condition(model.Accepted, false, refusal.reason, refusal.message)
 	} else if invalid := own.invalid(); invalid != "" {
 		some := slices.ContainsFunc(g.AllListeners(), func(l *model.Listener) bool { return l.Valid })
-		accepted = j.condition(model.Accepted, some, string(v1.GatewayReasonListenersNotValid), invalid)
+		accepted = j.condition(model.Accepted, some, string(v1.GatewayReasonListenersNotValid),
+			invalid+withoutEffect(ignored))
 	}
 	var unresolved problems
 	if b := settings.Backend; b != nil && b.ClientCertificateRef != nil {
@@ -259,7 +269,7 @@ func insecure(c v1.TLSConfig) bool {
 // listenerSet returns the set to which the listeners belong. refusal is that of its Gateway.
 func (ls *listeners) listenerSet(refusal *problem) *model.ListenerSet {
 	s := ls.owner.spec
-	accepted := s.accepted()
+	accepted := s.accepted(ls.protection.ignored()...)
 	switch invalid := ls.invalid(); {
 	case ls.refused != "":
 		accepted = s.condition(model.Accepted, false, string(v1.ListenerSetReasonNotAllowed), ls.refused)

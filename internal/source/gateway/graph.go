@@ -4,6 +4,9 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
+
+	v1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
 	"minato/internal/sys/guard"
@@ -38,6 +41,7 @@ type Graph struct {
 	readers sets[model.ObjectRef, *vertex] // by what their last joins have looked at, which need not exist
 	members sets[model.ObjectRef, *vertex] // of each group
 	stale   [phases]map[*vertex]struct{}
+	unread  []string // see SetUnread
 
 	statuses   map[model.ObjectRef]*model.Reported // changed since the last Commit; nil: deleted
 	configMaps map[model.ObjectName]struct{}       // whose readers have changed since then
@@ -65,6 +69,10 @@ const (
 	policiesOf = "BackendTLSPolicies of"  // a Service
 	routesTo   = "routes with TLS to"     // a Service that has BackendTLSPolicies
 	claimsOf   = "Gateways with the port" // a target port
+
+	protectorsOf = "policies of vendors for a " // with a kind at its end
+	selectingIn  = "selectors of vendors in"    // a namespace, with its grants for those of others
+	unreadKinds  = "unread kinds"
 )
 
 // The objects are joined in this order, because the later ones depend on the earlier ones.
@@ -107,7 +115,7 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 			g.assign(v, groups...)
 		}
 	}
-	if v.set != nil || v.grant != nil { // they have no join of their own
+	if v.set != nil || v.grant != nil || v.vendor != nil { // they have no join of their own
 		v.parent = nil // a ListenerSet may name another Gateway now
 		if g.Touch(ref); v.deleted {
 			delete(g.objects, ref)
@@ -121,7 +129,12 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 func (s *spec) groups() (all []model.ObjectRef) {
 	switch {
 	case s.grant != nil:
-		return []model.ObjectRef{named(grantsIn, "", s.Ref.Namespace)}
+		all = append(all, named(grantsIn, "", s.Ref.Namespace))
+		if slices.ContainsFunc(s.grant.From, func(f v1.ReferenceGrantFrom) bool { return f.Group != model.GatewayGroup }) {
+			all = append(all, named(selectingIn, "", s.Ref.Namespace))
+		}
+	case s.vendor != nil:
+		return s.vendor.groups(s.Ref.Namespace)
 	case s.set != nil:
 		return []model.ObjectRef{{Kind: setsOf, ObjectName: s.parentGateway()}}
 	case s.policy != nil:
@@ -141,6 +154,14 @@ func named(kind, namespace, name string) model.ObjectRef {
 func (g *Graph) Touch(ref model.ObjectRef) {
 	for v := range g.readers[ref] {
 		g.markStale(v)
+	}
+	// Few objects have protectors, so the thousands of others do not record that they have looked for some.
+	if kind, ok := strings.CutPrefix(ref.Kind, protectorsOf); ok {
+		if ref.Kind = kind; kind == KindService {
+			g.Touch(ref)
+		} else if v := g.objects[ref]; v != nil && (v.route != nil || v.gateway != nil) {
+			g.markStale(v)
+		}
 	}
 }
 

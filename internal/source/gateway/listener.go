@@ -15,9 +15,10 @@ import (
 
 // listeners are those of one Gateway or ListenerSet.
 type listeners struct {
-	owner   *vertex
-	all     []*listener
-	refused string // why the Gateway does not allow the ListenerSet
+	owner      *vertex
+	all        []*listener
+	refused    string // why the Gateway does not allow the ListenerSet
+	protection protection
 }
 
 // listener is a listener while it is judged.
@@ -33,7 +34,7 @@ type listener struct {
 }
 
 func (j *join) listenersOf(owner *vertex, api []v1.Listener) *listeners {
-	ls := &listeners{owner: owner}
+	ls := &listeners{owner: owner, protection: j.protectionOf(owner.spec)}
 	for _, one := range api {
 		l := &listener{Listener: &model.Listener{Ref: model.ListenerRef{Owner: owner.Ref, Name: string(one.Name)},
 			Port: uint16(one.Port), Protocol: model.ListenerProtocol(one.Protocol), Hostname: text(one.Hostname, "")}}
@@ -47,6 +48,7 @@ func (j *join) listenersOf(owner *vertex, api []v1.Listener) *listeners {
 		if l.Protocol == model.ListenHTTPS {
 			j.readClients(l)
 		}
+		l.refusal = cmp.Or(l.refusal, ls.protection.closes(l.Ref.Name))
 		ls.all = append(ls.all, l)
 	}
 	return ls

@@ -9,6 +9,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -16,53 +17,58 @@ import (
 	"minato/internal/model"
 )
 
-// Kind is a kind of the Gateway API that minato reads.
+// Kind is a kind that minato reads for Gateways. No two have the same name.
 type Kind struct {
-	Name, Resource string
-	Versions       []string // that have the fields of v1, the newest first
+	Group, Name, Resource string
+	Versions              []string // that have the same fields, the newest first
 }
 
-// Kinds lists all of them.
+// Kinds lists those of the Gateway API.
 func Kinds() []Kind {
 	stable, young := []string{"v1", "v1beta1"}, []string{"v1", "v1alpha2"}
 	return []Kind{
-		{model.KindGatewayClass, "gatewayclasses", stable},
-		{model.KindGateway, "gateways", stable},
-		{model.KindListenerSet, "listenersets", []string{"v1"}},
-		{model.KindHTTPRoute, "httproutes", stable},
-		{model.KindGRPCRoute, "grpcroutes", young},
-		{model.KindTLSRoute, "tlsroutes", []string{"v1", "v1alpha3", "v1alpha2"}},
-		{model.KindTCPRoute, "tcproutes", young},
-		{model.KindUDPRoute, "udproutes", young},
-		{model.KindReferenceGrant, "referencegrants", []string{"v1", "v1beta1", "v1alpha2"}},
-		{model.KindBackendTLSPolicy, "backendtlspolicies", []string{"v1", "v1alpha3"}},
+		{model.GatewayGroup, model.KindGatewayClass, "gatewayclasses", stable},
+		{model.GatewayGroup, model.KindGateway, "gateways", stable},
+		{model.GatewayGroup, model.KindListenerSet, "listenersets", []string{"v1"}},
+		{model.GatewayGroup, model.KindHTTPRoute, "httproutes", stable},
+		{model.GatewayGroup, model.KindGRPCRoute, "grpcroutes", young},
+		{model.GatewayGroup, model.KindTLSRoute, "tlsroutes", []string{"v1", "v1alpha3", "v1alpha2"}},
+		{model.GatewayGroup, model.KindTCPRoute, "tcproutes", young},
+		{model.GatewayGroup, model.KindUDPRoute, "udproutes", young},
+		{model.GatewayGroup, model.KindReferenceGrant, "referencegrants", []string{"v1", "v1beta1", "v1alpha2"}},
+		{model.GatewayGroup, model.KindBackendTLSPolicy, "backendtlspolicies", []string{"v1", "v1alpha3"}},
 	}
 }
 
+// AllKinds lists Kinds and VendorKinds.
+func AllKinds() []Kind { return append(Kinds(), VendorKinds()...) }
+
 // In returns the resource of the kind in one version.
 func (k Kind) In(version string) schema.GroupVersionResource {
-	return schema.GroupVersionResource{Group: model.GatewayGroup, Version: version, Resource: k.Resource}
+	return schema.GroupVersionResource{Group: k.Group, Version: version, Resource: k.Resource}
 }
 
 // Reads reports whether Read takes objects with this apiVersion and kind.
 func Reads(apiVersion, kind string) bool {
-	version, ok := strings.CutPrefix(apiVersion, model.GatewayGroup+"/")
-	return ok && slices.ContainsFunc(Kinds(), func(k Kind) bool {
-		return k.Name == kind && slices.Contains(k.Versions, version)
+	group, version, _ := strings.Cut(apiVersion, "/")
+	return slices.ContainsFunc(AllKinds(), func(k Kind) bool {
+		return k.Group == group && k.Name == kind && slices.Contains(k.Versions, version)
 	})
 }
 
-// Object is an object of any of the Kinds, before it is joined with others.
+// Object is an object of any of AllKinds, before it is joined with others.
 type Object struct {
 	*spec
-	reported *model.Reported // nil for a ReferenceGrant
+	reported *model.Reported // nil for a ReferenceGrant, and for the policy of a vendor
 }
 
 // spec has everything of an object but its status. One of the pointers is set.
 type spec struct {
 	model.Object
 	// Unknown names the fields that v1.6 does not have, as an error text; empty if there are none.
-	Unknown string
+	Unknown   string
+	labels    string     // as a text, which equal ones share
+	annotated *annotated // nil if no annotation matters
 
 	class   *v1.GatewayClassSpec
 	gateway *v1.GatewaySpec
@@ -70,16 +76,22 @@ type spec struct {
 	grant   *v1.ReferenceGrantSpec
 	policy  *v1.BackendTLSPolicySpec
 	route   *routeSpec
+	vendor  *vendorPolicy
 }
 
 // Read converts an object. It fills in the defaults of the CRDs, because files lack them.
-func Read(u *unstructured.Unstructured) (*Object, error) {
+// protects reports whether an annotation asks some controller to keep requests out.
+func Read(u *unstructured.Unstructured, protects func(key, value string) bool) (*Object, error) {
 	ref := model.ObjectRef{Kind: shared(u.GetKind()), ObjectName: model.ObjectName{Name: u.GetName()}}
 	if ref.Kind != model.KindGatewayClass {
 		ref.Namespace = shared(cmp.Or(u.GetNamespace(), metav1.NamespaceDefault))
 	}
 	s := &spec{Object: model.Object{Ref: ref, UID: string(u.GetUID()), Created: u.GetCreationTimestamp().UTC(),
 		Generation: u.GetGeneration()}}
+	if s.vendor = readVendorPolicy(u, ref); s.vendor != nil {
+		return &Object{spec: s}, nil
+	}
+	s.labels, s.annotated = shared(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
 	var err error
 	switch ref.Kind {
 	case model.KindGatewayClass:
@@ -142,11 +154,15 @@ func (s *spec) accepted(ignored ...string) model.Condition {
 	if s.Unknown != "" {
 		ignored = append(slices.Clip(ignored), s.Unknown)
 	}
-	message := "accepted by minato"
-	if len(ignored) > 0 {
-		message += "; without effect: " + strings.Join(ignored, "; ")
+	return s.condition(model.Accepted, true, model.Accepted, "accepted by minato"+withoutEffect(ignored))
+}
+
+// withoutEffect returns the end of a message that names settings; empty if there are none.
+func withoutEffect(ignored []string) string {
+	if len(ignored) == 0 {
+		return ""
 	}
-	return s.condition(model.Accepted, true, model.Accepted, message)
+	return "; without effect: " + strings.Join(ignored, "; ")
 }
 
 // resolved returns the condition ResolvedRefs for the problems of the references.

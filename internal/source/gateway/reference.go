@@ -14,11 +14,20 @@ import (
 // permits returns a problem unless from may refer to an object of the core group. It does not look at that object, so
 // the status does not tell what another namespace has.
 func (j *join) permits(from, to model.ObjectRef) *problem {
-	if from.Namespace == to.Namespace {
+	if j.granted(model.GatewayGroup, from, to) {
 		return nil
 	}
+	return problemf(v1.RouteReasonRefNotPermitted, "no ReferenceGrant in namespace %s lets %ss of namespace %s use %s",
+		to.Namespace, from.Kind, from.Namespace, to)
+}
+
+// granted reports whether an object of a group may refer to another one, whose kind is qualified.
+func (j *join) granted(group string, from, to model.ObjectRef) bool {
+	if from.Namespace == to.Namespace {
+		return true
+	}
 	isFrom := func(f v1.ReferenceGrantFrom) bool {
-		return f.Group == model.GatewayGroup && string(f.Kind) == from.Kind && string(f.Namespace) == from.Namespace
+		return string(f.Group) == group && string(f.Kind) == from.Kind && string(f.Namespace) == from.Namespace
 	}
 	isTo := func(t v1.ReferenceGrantTo) bool {
 		return qualified(string(t.Group), string(t.Kind)) == to.Kind && text(t.Name, to.Name) == to.Name
@@ -27,11 +36,10 @@ func (j *join) permits(from, to model.ObjectRef) *problem {
 	j.read(grants)
 	for v := range j.graph.members[grants] {
 		if slices.ContainsFunc(v.grant.From, isFrom) && slices.ContainsFunc(v.grant.To, isTo) {
-			return nil
+			return true
 		}
 	}
-	return problemf(v1.RouteReasonRefNotPermitted, "no ReferenceGrant in namespace %s lets %ss of namespace %s use %s",
-		to.Namespace, from.Kind, from.Namespace, to)
+	return false
 }
 
 // certificate looks up a Secret. invalid is the reason for all problems but a missing grant. With AdoptAll, both

@@ -27,6 +27,8 @@ type findings struct {
 	dropped    problems // one for each rule that cannot be applied
 	unresolved problems // references to filters
 	ignored    []string // settings that need no effect
+	// widened stands in for the matches that cannot be read, by their rules. It counts if a rule is protected.
+	widened map[int][]model.RouteMatch
 }
 
 // ruleReader reads the rules of one route.
@@ -101,10 +103,7 @@ func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []mo
 			continue
 		}
 		rules[i].Problem = r.failure.message
-		p := &problem{r.failure.reason, fmt.Sprintf("spec.rules[%d]: %s", i, r.failure.message)}
-		if len(rules[i].Matches) > 0 {
-			p.message += "; the requests of this rule get error 500"
-		}
+		p := ruleProblem(i, &rules[i], r.failure)
 		if p.reason == string(v1.RouteReasonInvalidKind) {
 			r.unresolved.add(p)
 		} else {
@@ -112,6 +111,28 @@ func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []mo
 		}
 	}
 	return rules
+}
+
+// ruleProblem words the failure of a rule for the status of its route.
+func ruleProblem(index int, rule *model.RouteRule, failure *problem) *problem {
+	p := &problem{failure.reason, fmt.Sprintf("spec.rules[%d]: %s", index, failure.message)}
+	if len(rule.Matches) > 0 {
+		p.message += "; the requests of this rule get error 500"
+	}
+	return p
+}
+
+// addMatch adds a match to a rule. One that is not ok matches nothing, unless the rule is protected.
+func (r *ruleReader) addMatch(rule *model.RouteRule, m model.RouteMatch, ok bool, filters []v1.HTTPRouteFilter) {
+	switch {
+	case !ok && !widen(&m):
+	case ok || r.mayProtect(filters):
+		rule.Matches = append(rule.Matches, m)
+	case r.widened == nil:
+		r.widened = map[int][]model.RouteMatch{r.index: {m}}
+	default:
+		r.widened[r.index] = append(r.widened[r.index], m)
+	}
 }
 
 // How long a backend may be silent, where that is not the proxy's default. Streams have no field for it.
@@ -133,9 +154,8 @@ func (r *ruleReader) httpRule(api v1.HTTPRouteRule) model.RouteRule {
 		api.Matches = make([]v1.HTTPRouteMatch, 1)
 	}
 	for _, m := range api.Matches {
-		if match, ok := r.httpMatch(m); ok || r.mayProtect(api.Filters) && widen(&match) {
-			rule.Matches = append(rule.Matches, match)
-		}
+		match, ok := r.httpMatch(m)
+		r.addMatch(&rule, match, ok, api.Filters)
 	}
 	if len(api.Filters) > 0 || api.Timeouts != nil || api.Retry != nil || api.SessionPersistence != nil {
 		rule.Policy = new(model.RoutePolicy)
@@ -156,9 +176,8 @@ func (r *ruleReader) grpcRule(api v1.GRPCRouteRule) model.RouteRule {
 		api.Matches = make([]v1.GRPCRouteMatch, 1)
 	}
 	for _, m := range api.Matches {
-		if match, ok := r.grpcMatch(m); ok || r.mayProtect(httpFilters(api.Filters)) && widen(&match) {
-			rule.Matches = append(rule.Matches, match)
-		}
+		match, ok := r.grpcMatch(m)
+		r.addMatch(&rule, match, ok, httpFilters(api.Filters))
 	}
 	if len(api.Filters) > 0 || api.SessionPersistence != nil {
 		rule.Policy = new(*streamPolicy)

@@ -45,7 +45,7 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 	for _, o := range sorted() {
 		u := a.objects[o]
 		u.SetAPIVersion(model.GatewayGroup + "/v1") // older versions have no other fields
-		converted, err := gateway.Read(u)
+		converted, err := source.ReadGateway(u)
 		if err != nil {
 			a.unreadable = append(a.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
 			continue

@@ -28,7 +28,7 @@ func resourceOf(kind string) string {
 
 // IsGatewayResource reports whether an entry of Inventory.Unread belongs to the Gateway API.
 func IsGatewayResource(resource string) bool {
-	return slices.ContainsFunc(gateway.Kinds(), func(k gateway.Kind) bool { return k.Resource == resource })
+	return slices.ContainsFunc(gateway.AllKinds(), func(k gateway.Kind) bool { return k.Resource == resource })
 }
 
 // listGateways lists each kind of the Gateway API that the cluster has, in the newest version in which it is served.
@@ -56,6 +56,22 @@ func (r *reader) listGateways(client dynamic.Interface) {
 				return kube.Each(r.ctx, client.Resource(gv.WithResource(kind.Name)).Namespace(namespace), r.add)
 			})
 		}
+	}
+	if len(started) > 0 {
+		r.listVendors(client)
+	}
+}
+
+// listVendors lists the policies of other vendors that the cluster has.
+func (r *reader) listVendors(client dynamic.Interface) {
+	for _, k := range gateway.VendorKinds() {
+		r.list(k.Resource, r.namespaces, func(namespace string) error {
+			version, err := kube.ServedVersion(r.client, k)
+			if version == "" {
+				return err
+			}
+			return kube.Each(r.ctx, client.Resource(k.In(version)).Namespace(namespace), r.add)
+		})
 	}
 }
 
@@ -123,7 +139,8 @@ type gatewayAPI struct {
 }
 
 func (a *gatewayAPI) add(u *unstructured.Unstructured) {
-	if u.GroupVersionKind().Group == model.GatewayGroup && resourceOf(u.GetKind()) != "" {
+	if u.GroupVersionKind().Group == model.GatewayGroup && resourceOf(u.GetKind()) != "" ||
+		gateway.Reads(u.GetAPIVersion(), u.GetKind()) {
 		name := model.ObjectName{Namespace: u.GetNamespace(), Name: u.GetName()}
 		a.objects[model.ObjectRef{Kind: u.GetKind(), ObjectName: name}] = u.DeepCopy() // a mirror shares its objects
 	}

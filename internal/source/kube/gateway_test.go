@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"sync"
@@ -34,18 +33,38 @@ func TestGatewaysFollowTheDefinitionsAndRightsThatExist(t *testing.T) {
   listeners: [{name: l, port: 443, protocol: HTTPS}],
   tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: ca}]}}}}}}`,
 	}
+	var allowed atomic.Bool
+	b := watchGateways(t, objects, func(string) bool { return allowed.Load() })
+	eventually(t, b, "nothing to wait for", func(s *model.Snapshot) bool { return s.GatewayAPI.Known })
+	allowed.Store(true)
+	name := model.ObjectName{Namespace: "default", Name: "g"}
+	eventually(t, b, "a Gateway whose ConfigMap was read", func(s *model.Snapshot) bool {
+		g := s.GatewayAPI.Gateway(name)
+		if g == nil || !g.Served {
+			return false
+		}
+		accepted, _ := g.Listeners[0].Conditions.Get(model.Accepted)
+		return strings.Contains(accepted.Message, "ca.crt has no certificate")
+	})
+	status, _ := b.Current().GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: name})
+	if want := model.GatewayGroup + "/v1beta1"; status.APIVersion != want {
+		t.Errorf("the status would be written in %s, want %s", status.APIVersion, want)
+	}
+}
+
+// watchGateways reads an API with one object for each "VERSION RESOURCE".
+func watchGateways(t *testing.T, objects map[string]string, allowed func(resource string) bool) *source.Builder {
 	lists := map[schema.GroupVersionResource]string{}
-	for _, k := range gateway.Kinds() {
+	for _, k := range gateway.AllKinds() {
 		for _, version := range k.Versions {
 			lists[k.In(version)] = k.Name + "List"
 		}
 	}
 	client := dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
-	var allowed atomic.Bool
 	find := func(r schema.GroupVersionResource) (u unstructured.Unstructured, err error) {
 		text, defined := objects[r.Version+" "+r.Resource]
 		switch {
-		case !allowed.Load():
+		case !allowed(r.Resource):
 			return u, apierrors.NewForbidden(r.GroupResource(), "", errors.New("no right"))
 		case !defined:
 			return u, apierrors.NewNotFound(r.GroupResource(), "")
@@ -63,32 +82,58 @@ func TestGatewaysFollowTheDefinitionsAndRightsThatExist(t *testing.T) {
 	})
 	client.PrependWatchReactor("*", func(a clienttesting.Action) (bool, watch.Interface, error) {
 		_, err := find(a.GetResource())
-		return true, watch.NewFake(), err
+		w := watch.NewFake()
+		if a.GetResource().Resource == "securitypolicies" {
+			w.Stop() // so that they are listed again
+		}
+		return true, w, err
 	})
 	core := fake.NewClientset(namespace, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "ca"}})
+	if objects["v1alpha1 securitypolicies"] != "" {
+		core.Resources = []*metav1.APIResourceList{{GroupVersion: "gateway.envoyproxy.io/v1alpha1",
+			APIResources: []metav1.APIResource{{Name: "securitypolicies"}}}}
+	}
 	b, w := source.NewBuilder(), watcher{client: core, queue: newQueue()}
 	w.services()
 	w.ingresses()
 	w.certificates()
 	w.gatewayAPI(b, client, 20*time.Millisecond)
-	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = w.run(ctx, b) }) // it always returns nil
-	defer running.Wait()
-	defer cancel()
-	eventually(t, b, "nothing to wait for", func(s *model.Snapshot) bool { return s.GatewayAPI.Known })
-	allowed.Store(true)
-	name := model.ObjectName{Namespace: "default", Name: "g"}
-	eventually(t, b, "a Gateway whose ConfigMap was read", func(s *model.Snapshot) bool {
-		g := s.GatewayAPI.Gateway(name)
-		if g == nil || !g.Served {
-			return false
+	running.Go(func() { _ = w.run(t.Context(), b) }) // it always returns nil
+	t.Cleanup(running.Wait)
+	return b
+}
+
+func TestAFailedReadOfPoliciesIsReportedAndOpensNothing(t *testing.T) {
+	t.Parallel()
+	var allowed atomic.Bool
+	var asked atomic.Int32
+	b := watchGateways(t, map[string]string{
+		"v1 gatewayclasses": "{kind: GatewayClass, metadata: {name: c}, spec: {controllerName: minato.io/gateway}}",
+		"v1 gateways": `{kind: Gateway, metadata: {name: g, namespace: default}, spec: {gatewayClassName: c,
+  listeners: [{name: l, port: 80, protocol: HTTP}]}}`,
+		"v1alpha1 securitypolicies": `{kind: SecurityPolicy, metadata: {name: p, namespace: default},
+  spec: {jwt: {}, targetRef: {kind: Gateway, name: g}}}`,
+	}, func(resource string) bool {
+		if resource == "securitypolicies" {
+			asked.Add(1)
 		}
-		accepted, _ := g.Listeners[0].Conditions.Get(model.Accepted)
-		return strings.Contains(accepted.Message, "ca.crt has no certificate")
+		return allowed.Load() || !strings.HasSuffix(resource, "policies")
 	})
-	status, _ := b.Current().GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: name})
-	if want := model.GatewayGroup + "/v1beta1"; status.APIVersion != want {
-		t.Errorf("the status would be written in %s, want %s", status.APIVersion, want)
+	says := func(served bool, text string) func(*model.Snapshot) bool {
+		return func(s *model.Snapshot) bool {
+			g := s.GatewayAPI.Gateway(model.ObjectName{Namespace: "default", Name: "g"})
+			return g != nil && g.Served && g.Listeners[0].Valid == served && strings.Contains(g.Conditions[0].Message, text)
+		}
+	}
+	eventually(t, b, "a report", says(true, "without effect: every SecurityPolicy, which minato may not read"))
+	allowed.Store(true)
+	closed := says(false, "cannot enforce SecurityPolicy default/p")
+	eventually(t, b, "a closed Gateway", closed)
+	allowed.Store(false)
+	for enough := asked.Load() + 3; asked.Load() < enough; time.Sleep(time.Millisecond) {
+		if !closed(b.Current()) {
+			t.Fatal("the Gateway is open again")
+		}
 	}
 }

@@ -13,6 +13,8 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/source/gateway"
 )
 
 // gatewayKind is a kind of the Gateway API. Its older versions have no field that v1 lacks.
@@ -83,8 +85,17 @@ func (s *Set) addGatewayAPI(o *object) error {
 	return nil
 }
 
-// reportPolicy warns of another vendor's object that is attached to a Gateway or a route. It may demand a login.
+// reportPolicy warns of another vendor's object that is attached to a Gateway or a route. It may demand a login. The
+// known ones close their targets, so they are added to the objects.
 func (s *Set) reportPolicy(o *object) {
+	effect := "whatever it protects is open"
+	if u := new(unstructured.Unstructured); gateway.Reads(o.apiVersion, o.kind) && u.UnmarshalJSON(o.json) == nil {
+		u.SetNamespace(cmp.Or(o.namespace, s.namespace))
+		effect = "it has no effect"
+		if read, err := source.ReadGateway(u); err == nil && read.Protects() {
+			effect, s.Objects = "whatever it protects is closed", append(s.Objects, u)
+		}
+	}
 	type target struct {
 		Group string `json:"group"`
 		Kind  string `json:"kind"`
@@ -103,8 +114,8 @@ func (s *Set) reportPolicy(o *object) {
 		}
 	}
 	if len(names) > 0 {
-		s.report(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, whatever it "+
-			"protects is open", strings.Join(names, " and ")), true)
+		s.report(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, %s",
+			strings.Join(names, " and "), effect), true)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -102,10 +103,12 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 	}
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Labels: maps.Clone(have.LoadBalancer.Labels),
 		Annotations: maps.Clone(have.GatewayAnnotations)}}
+	svc.Spec.ClusterIPs, svc.Spec.LoadBalancerSourceRanges = texts(have.ClusterIPs), texts(have.SourceRanges)
 	shapeFront(svc, g, g.Ports)
 	want := source.Service(svc)
 	return have.Type == want.Type && have.Selector == "" && have.ExternalTrafficPolicy == want.ExternalTrafficPolicy &&
 		maps.Equal(have.LoadBalancer.Labels, svc.Labels) && maps.Equal(have.GatewayAnnotations, svc.Annotations) &&
+		slices.Equal(have.SourceRanges, want.SourceRanges) &&
 		slices.EqualFunc(have.Ports, want.Ports, func(a, b model.Port) bool { a.NodePort = 0; return a == b })
 }
 
@@ -185,6 +188,13 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	if len(g.Addresses) > 0 {
 		annotations[addressesAnnotation] = strings.Join(texts(g.Addresses), ",")
 	}
+	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
+	if delete(annotations, ranges); len(g.SourceRanges) > 0 {
+		annotations[ranges] = strings.Join(texts(g.SourceRanges), ",")
+		svc.Spec.LoadBalancerSourceRanges = texts(forAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
+	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), ranges) {
+		svc.Spec.LoadBalancerSourceRanges = nil
+	}
 	maps.Copy(labels, labelsOf(g))
 	keys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
 	oldLabels, oldAnnotations := svc.Annotations[labelsAnnotation], svc.Annotations[annotationsAnnotation]
@@ -210,6 +220,20 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	if spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyCluster {
 		spec.HealthCheckNodePort = 0
 	}
+}
+
+// forAllFamilies adds a range without clients for each IP family of a Service that has none, and would be open.
+func forAllFamilies(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
+	for _, ip := range clusterIPs {
+		nobody := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
+		if strings.Contains(ip, ":") {
+			nobody = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
+		}
+		if !slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == nobody.Addr().Is6() }) {
+			ranges = append(slices.Clip(ranges), nobody)
+		}
+	}
+	return ranges
 }
 
 // replaceKeys removes the keys in the list old from a map, and adds those of want.

@@ -13,10 +13,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/apply/status"
 	"minato/internal/model"
+	"minato/internal/source"
 	"minato/internal/statuswriter"
 )
 
@@ -153,4 +155,23 @@ func TestAFailingObjectIsReportedAndRetriedAndStopsNoOther(t *testing.T) {
 			t.Errorf("%d objects were written, and the board has %v", done.Load(), board.Findings())
 		}
 	})
+}
+
+func TestTheServiceFollowsTheSourceRangesOfItsGateway(t *testing.T) {
+	g := &model.Gateway{Object: model.Object{Ref: gatewayRef(name("g")), UID: "g"}}
+	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{OwnerReferences: ownedBy(g)}, Spec: corev1.ServiceSpec{
+		ClusterIPs: []string{"10.96.0.9", "fd00::9"}, LoadBalancerSourceRanges: []string{"192.0.2.0/24"}}}
+	for _, step := range []struct{ ranges, want string }{
+		{"", "[192.0.2.0/24]"}, {"10.0.0.0/8", "[10.0.0.0/8 ::/128]"}, {"::/0", "[::/0 0.0.0.0/32]"}, {"", "[]"},
+	} {
+		if g.SourceRanges = nil; step.ranges != "" {
+			g.SourceRanges = []netip.Prefix{netip.MustParsePrefix(step.ranges)}
+		}
+		before := frontCurrent(&source.Service(svc).Service, g)
+		shapeFront(svc, g, nil)
+		after := frontCurrent(&source.Service(svc).Service, g)
+		if got := fmt.Sprint(svc.Spec.LoadBalancerSourceRanges); got != step.want || before || !after {
+			t.Errorf("for %q it has %s; current before: %t, after: %t", step.ranges, got, before, after)
+		}
+	}
 }

@@ -20,7 +20,7 @@ package gateway
 
 import (
 	"context"
-	"net/netip"
+	"fmt"
 	"sync"
 	"time"
 
@@ -208,7 +208,7 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 
 func (w *Writer) forwards(s *model.Snapshot) bool { return w.cfg.Forwards == nil || w.cfg.Forwards(s) }
 
-func texts(addrs []netip.Addr) (all []string) {
+func texts[T fmt.Stringer](addrs []T) (all []string) {
 	for _, a := range addrs {
 		all = append(all, a.String())
 	}

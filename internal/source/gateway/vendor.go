@@ -1,0 +1,138 @@
+package gateway
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	v1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"minato/internal/model"
+)
+
+// vendorKind is a policy by which another implementation protects Gateways, routes or their Services.
+type vendorKind struct {
+	Kind
+	fields string // of the spec that keep requests out, separated by spaces; empty: every such policy does
+}
+
+const istioGroup = "security.istio.io"
+
+var (
+	alpha       = []string{"v1alpha1"}
+	vendorKinds = []vendorKind{
+		{Kind{"gateway.envoyproxy.io", "SecurityPolicy", "securitypolicies", alpha},
+			"apiKeyAuth authorization basicAuth extAuth jwt oidc"},
+		{Kind{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alpha}, "tls.clientValidation"},
+		{Kind{"gateway.kgateway.dev", "TrafficPolicy", "trafficpolicies", alpha},
+			"acl apiKeyAuth basicAuth extAuth jwt jwtAuth oauth2 rbac"},
+		{Kind{"agentgateway.dev", "AgentgatewayPolicy", "agentgatewaypolicies", alpha},
+			"backend.extAuth backend.mcp.authentication backend.mcp.authorization frontend.networkAuthorization " +
+				"traffic.apiKeyAuthentication traffic.authorization traffic.basicAuthentication traffic.extAuth " +
+				"traffic.jwtAuthentication"},
+		{Kind{istioGroup, "AuthorizationPolicy", "authorizationpolicies", []string{"v1", "v1beta1"}}, ""},
+		{Kind{istioGroup, "RequestAuthentication", "requestauthentications", []string{"v1", "v1beta1"}}, "jwtRules"},
+		{Kind{"kuadrant.io", "AuthPolicy", "authpolicies", []string{"v1", "v1beta3", "v1beta2"}}, ""},
+		{Kind{"networking.gke.io", "GCPBackendPolicy", "gcpbackendpolicies", []string{"v1"}},
+			"default.iap.enabled default.securityPolicy"},
+		{Kind{"gateway.solo.io", "RouteOption", "routeoptions", []string{"v1"}},
+			"options.extauth options.jwtProvidersStaged options.rbac"},
+		{Kind{"microgateway.airlock.com", "AccessControlPolicy", "accesscontrolpolicies", alpha}, ""},
+		{Kind{"application-networking.k8s.aws", "IAMAuthPolicy", "iamauthpolicies", alpha}, ""},
+	}
+)
+
+// VendorKinds lists the policies of other vendors that close what they protect.
+func VendorKinds() (all []Kind) {
+	for _, k := range vendorKinds {
+		all = append(all, k.Kind)
+	}
+	return all
+}
+
+// vendorPolicy is such a policy. It has no targets if it protects nothing.
+type vendorPolicy struct {
+	group   string
+	title   string // such as "SecurityPolicy default/login (oidc)"
+	targets []vendorTarget
+}
+
+// vendorTarget selects objects by their name, or else by their labels.
+type vendorTarget struct {
+	Kind        string `json:"kind"`
+	Namespace   string `json:"namespace"`
+	Name        string `json:"name"`
+	SectionName string `json:"sectionName"` // a listener, a rule or a port
+
+	metav1.LabelSelector `json:",inline"`
+	Namespaces           v1.RouteNamespaces `json:"namespaces"`
+}
+
+// vendorSpec has the fields by which all vendors attach their policies.
+type vendorSpec struct {
+	TargetRef       *vendorTarget  `json:"targetRef"`
+	TargetRefs      []vendorTarget `json:"targetRefs"`
+	TargetSelectors []vendorTarget `json:"targetSelectors"`
+
+	Selector metav1.LabelSelector `json:"selector"` // Istio's, for the pods of a Gateway
+	Action   string               `json:"action"`
+}
+
+// readVendorPolicy returns nil if the object has another kind. If its targets cannot be read, it protects all Gateways
+// and routes of its namespace.
+func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendorPolicy {
+	i := slices.IndexFunc(vendorKinds, func(k vendorKind) bool { return k.Name == ref.Kind })
+	if i < 0 {
+		return nil
+	}
+	k := vendorKinds[i]
+	p := &vendorPolicy{group: k.Group, title: ref.String()}
+	if used := slices.DeleteFunc(strings.Fields(k.fields), func(f string) bool { return !isOn(u, f) }); len(used) > 0 {
+		p.title += " (" + strings.Join(used, ", ") + ")"
+	} else if k.fields != "" {
+		return p
+	}
+	api, err := decode[vendorSpec](u, new(spec))
+	if err != nil {
+		p.title, p.targets = p.title+", whose targets cannot be read", make([]vendorTarget, 1)
+		return p
+	}
+	if p.targets = append(api.TargetRefs, api.TargetSelectors...); api.TargetRef != nil {
+		p.targets = append(p.targets, *api.TargetRef)
+	}
+	istio := k.Group == istioGroup
+	if istio && len(p.targets) == 0 {
+		p.targets = []vendorTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
+	}
+	p.targets = slices.DeleteFunc(p.targets, func(t vendorTarget) bool {
+		// The mesh itself enforces a policy for a Service.
+		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || istio && (api.Action == "AUDIT" || t.Kind == KindService)
+	})
+	return p
+}
+
+// isOn reports whether a field of the spec is set, and does not just turn something off.
+func isOn(u *unstructured.Unstructured, field string) bool {
+	value, _, _ := unstructured.NestedFieldNoCopy(u.Object, strings.Split("spec."+field, ".")...)
+	if part, ok := value.(map[string]any); ok {
+		return len(part) != 1 || part["defaultAction"] != "Allow" && (part["disable"] == nil || part["disable"] == false)
+	}
+	return value != nil && value != false && value != ""
+}
+
+// Protects reports whether the object is the policy of another vendor, and closes its targets.
+func (o *Object) Protects() bool { return o.vendor != nil && len(o.vendor.targets) > 0 }
+
+func (p *vendorPolicy) groups(namespace string) []model.ObjectRef {
+	all := []model.ObjectRef{}
+	for _, t := range p.targets {
+		if t.Name == "" {
+			all = append(all, named(selectingIn, "", namespace))
+		} else {
+			all = append(all, named(protectorsOf+t.Kind, namespace, t.Name))
+		}
+	}
+	return all
+}
