@@ -60,6 +60,7 @@ type ControllerFlags struct {
 	NoValidation             bool        // it accepts any characters in annotations
 	PublishService           ServiceName // see Controller.Front
 	PublishAddresses         []string
+	HealthPath               string // empty: /healthz
 
 	WithoutClass      bool   // it also serves the Ingresses that have no class
 	Namespace         string // the only one that it serves; empty: all

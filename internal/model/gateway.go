@@ -142,7 +142,7 @@ type Gateway struct {
 	Conditions   Conditions
 	Listeners    []*Listener    // its own, in their order
 	Sets         []*ListenerSet // all that name it, also those that are not accepted; the oldest first
-	Ports        []GatewayPort  // of the valid listeners, sorted; none unless it is accepted
+	Ports        []GatewayPort  // of the listeners that are Valid or Uncertified, sorted
 	Addresses    []netip.Addr   // that it asks for
 	SourceRanges []netip.Prefix // of its clients, for the Service in front; none: that Service decides
 	// Labels and Annotations are spec.infrastructure, for the objects that are made for it.
@@ -250,7 +250,9 @@ type Listener struct {
 	Clients      *ClientValidation // only with ListenHTTPS; nil: clients need no certificate
 	Kinds        []string          // of the routes that it takes
 	Valid        bool              // it serves its routes
-	Conditions   Conditions
+	// Uncertified says that it only lacks a certificate. It keeps a port that it had, so that open connections go on.
+	Uncertified bool
+	Conditions  Conditions
 }
 
 // ClientValidation says which certificates clients must show.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"minato/internal/model"
 )
@@ -140,5 +141,25 @@ func TestBackendsAreVerified(t *testing.T) {
 		s.open(target, fixed, trusting(c.ca), object("BackendTLSPolicy", "p",
 			`targetRefs: [{group: "", kind: Service, name: a}], validation: {`+caRefs+", "+c.names+"}"))
 		begins(t, c.names, s.get("http://x/"), c.want)
+	}
+}
+
+func TestOpenConnectionsOutliveTheOnlyCertificate(t *testing.T) {
+	cert, _ := newCertificate(t, "x")
+	s, target := startSite(t, func(c *Config) { c.Grace = time.Nanosecond }), freeTarget(t)
+	rest := gatewayAt("g", 443, target, httpsListener("", "cert")) + routeTo("g", "HTTPRoute", "r", to("a")) +
+		serviceAt("a", echoUpgrade(t))
+	s.open(target, rest, secretOf(t, "cert", cert))
+	c := s.dialTLS(t, "x", nil, nil)
+	echoed, other := upgrade(t, c), freeTarget(t)
+	s.apply(rest, gatewayAt("other", 80, other, plainListener))
+	s.await(other, true) // the sockets have followed the change
+	if err := s.dialTLS(t, "x", nil, nil).Handshake(); !refused(err) {
+		t.Errorf("a new connection without a certificate: %v", err)
+	}
+	s.open(target, rest, secretOf(t, "cert", cert))
+	io.WriteString(c, "still here\n")
+	if got, err := echoed.ReadString('\n'); !strings.Contains(strings.ToLower(got), "still here") {
+		t.Errorf("the WebSocket gives %q: %v", got, err)
 	}
 }

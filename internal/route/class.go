@@ -20,7 +20,7 @@ type front struct {
 // emptyFront has the ports of Ingresses, and no hosts.
 func emptyFront() front {
 	none := ingress.New()
-	return front{none, none.AddPorts(table.Table{}, nil, nil)}
+	return front{none, none.AddPorts(table.Table{}, nil, nil, nil)}
 }
 
 // next compiles the changes of the Ingresses at the address. own is the class that it belongs to; empty for the shared
@@ -44,12 +44,23 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 	if own == "" {
 		class = f.soleController(s)
 	}
-	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() {
+	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() ||
+		takenOverAt(own, s) != takenOverAt(own, last) {
 		old := f.fallback()
-		f.table = f.ingresses.AddPorts(f.table, s.DefaultCertificate, class)
+		f.table = f.ingresses.AddPorts(f.table, s.DefaultCertificate, class, takenOverAt(own, s))
 		hosts = append(hosts, ingress.HostChange{Old: old, New: f.fallback()})
 	}
 	return f, hosts
+}
+
+// takenOverAt returns the first class at an address that was taken over; nil if there is none.
+func takenOverAt(own string, s *model.Snapshot) *model.Controller {
+	for _, c := range s.Controllers {
+		if c.ServedAt(own) {
+			return c
+		}
+	}
+	return nil
 }
 
 // soleController returns the class whose settings count for the shared ports: the one that has all Ingresses there.

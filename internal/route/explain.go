@@ -34,6 +34,12 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
 		return e
 	}
+	probe := table.Request{SNI: host, Host: host, Path: parsed}
+	if port.Health != nil && port.Lookup(probe, table.PlainRequest).Rule == port.Health {
+		e.Answered = true
+		e.Outcome = "answered by the proxy with status 200, as ingress-nginx answers the probes of load balancers"
+		return e
+	}
 	h := port.Host(host)
 	e.Others = otherHosts(p.Hosts(), host, h)
 	if h == nil {

@@ -122,5 +122,8 @@ func forward(x *exchange) bool {
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.fail(err)
 	}
+	if body := &x.response.Body; x.upload != nil && body.Stream != nil {
+		body.Stream = &answering{Stream: body.Stream, upload: x.upload}
+	}
 	return true
 }

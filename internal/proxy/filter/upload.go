@@ -108,3 +108,23 @@ func (u *upload) failure() error {
 	}
 	return u.end
 }
+
+// answering is the body of a response that has begun during an upload. A client that is being answered need not send
+// anything, as in a stream of gRPC.
+type answering struct {
+	message.Stream
+	upload   *upload
+	extended time.Time
+}
+
+func (a *answering) Read(p []byte) (int, error) {
+	// With HTTP/2, each deadline costs a message to the connection's goroutine.
+	if u := a.upload; time.Since(a.extended) > u.silence/64 {
+		u.mu.Lock()
+		if a.extended = time.Now(); u.reading && !u.closed {
+			_ = u.client.SetReadDeadline(a.extended.Add(u.silence + u.silence/64)) // an error shows in upload.Read
+		}
+		u.mu.Unlock()
+	}
+	return a.Stream.Read(p)
+}

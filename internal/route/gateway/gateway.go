@@ -127,7 +127,7 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 			continue
 		}
 		name := portName{now.Ref.ObjectName, p.Number}
-		port := &table.Port{Number: p.Target, Owner: name.gateway, Public: p.Number}
+		port := &table.Port{Number: p.Target, Owner: name.gateway, Public: p.Number, TLS: true} // see Uncertified
 		for _, l := range listeners {
 			if l.Port == p.Number && l.Protocol.Proxied() && l.Valid {
 				c.addListener(port, l)

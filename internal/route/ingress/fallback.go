@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"strings"
 
 	"minato/internal/model"
@@ -41,4 +42,13 @@ func classFallback(c *model.Controller) *table.Rule {
 	return withClassSnippets(table.Rule{Default: true, Controller: c, Blocks: c.Blocks, HSTS: c.Headers.HSTS,
 		Policy: policy, ClosedBecause: strings.Join(c.Unprotected, ", "),
 		Backends: []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}}})
+}
+
+// healthRule returns the rule with which ingress-nginx answers probes for every unknown host. c may be nil.
+func healthRule(c *model.Controller) *table.Rule {
+	if c == nil {
+		return nil
+	}
+	return &table.Rule{Match: table.Match{Type: model.PathStart, Path: cmp.Or(c.Flags.HealthPath, "/healthz")},
+		Policy: &model.RoutePolicy{HTTPS: model.RedirectNever, Unlogged: true, Answer: &model.Answer{Status: 200}}}
 }

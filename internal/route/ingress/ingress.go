@@ -177,17 +177,20 @@ func (c *Compiled) Empty() bool { return c.served == 0 }
 func (c *Compiled) Hosts() table.Hosts[*table.Host] { return c.hosts }
 
 // AddPorts returns t with the two ports of the Ingresses. Both have one listener for every name, because only the Host
-// header decides about the route. The default certificate and the class of the ports may be nil.
-func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate, class *model.Controller) table.Table {
+// header decides about the route. The default certificate, the class of the ports and the class whose probes they
+// answer may be nil.
+func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate,
+	class, probed *model.Controller) table.Table {
 	if class != nil {
 		defaultCertificate = cmp.Or(class.DefaultCertificate, defaultCertificate)
 	}
 	var listeners table.Hosts[*table.Listener]
 	listeners = listeners.With(table.Pattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
-	fallback := classFallback(class)
-	return t.With(&table.Port{Number: HTTPPort, Listeners: listeners, Controller: class, Fallback: fallback}).
-		With(&table.Port{Number: HTTPSPort, Listeners: listeners, Controller: class, Fallback: fallback, TLS: true,
-			HasPassthrough: c.passthroughs > 0})
+	plain := table.Port{Number: HTTPPort, Listeners: listeners, Controller: class, Fallback: classFallback(class),
+		Health: healthRule(probed)}
+	secure := plain
+	secure.Number, secure.TLS, secure.HasPassthrough = HTTPSPort, true, c.passthroughs > 0
+	return t.With(&plain).With(&secure)
 }
 
 // hostKey returns the key of a host. The key of the wildcard "*.example.com" is ".example.com", which is never the name

@@ -64,6 +64,9 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 		return Result{Misdirected: true}
 	}
 	found := l.match(q.Host, q.Path.Match, q.Path, value)
+	if p.answersProbe(q, found.Rule) {
+		return Result{Rule: p.Health}
+	}
 	compare := func(other Result) bool {
 		stricter, ok := stricterOf(found, other)
 		if !ok {
@@ -98,6 +101,13 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 		found.Rule = found.Rule.refusal(403, "Forbidden", "Requests from this client are not allowed.")
 	}
 	return found
+}
+
+// answersProbe reports whether Health comes before the rule for a request, which may be nil. As in nginx, it gives way
+// to a regular expression, and to a path that is as long. It takes nothing from a class that was not taken over.
+func (p *Port) answersProbe(q Request, r *Rule) bool {
+	return p.Health != nil && p.Health.MatchesPath(q.Path.Match) && !p.Serves(q.Host) &&
+		(r == nil || r.Controller != nil && r.Type != model.PathRegex && len(r.Path) < len(p.Health.Path))
 }
 
 // TakesStreams reports whether the listener gives whole TLS connections to backends, and reads no requests.

@@ -75,6 +75,7 @@ type Port struct {
 	// class that was taken over.
 	Controller *model.Controller
 	Fallback   *Rule // for the requests that match no other one; nil: they get error 404
+	Health     *Rule // answers the probes of load balancers, which name no host; may be nil
 	// HasPassthrough says that some host has a Passthrough, so the proxy must keep the start of each connection.
 	HasPassthrough bool
 }

@@ -133,10 +133,7 @@ func (j *join) joinGateway() *model.Gateway {
 		g.Sets = append(g.Sets, l.listenerSet(refusal))
 	}
 	g.Conditions = j.gatewayConditions(g, own, refusal)
-	if g.Conditions.Is(model.Accepted) {
-		groups = append(groups, j.joinPorts(g)...)
-	}
-	j.graph.assign(j.vertex, groups...)
+	j.graph.assign(j.vertex, append(groups, j.joinPorts(g)...)...)
 	return g
 }
 

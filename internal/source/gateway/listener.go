@@ -170,6 +170,7 @@ func (ls *listeners) finish(refusal *problem) {
 			conflicted, reason = s.condition(conflicted.Type, true, p.reason, p.message), p.reason
 		}
 		l.Conditions = model.Conditions{accepted, s.resolved(l.unresolved), conflicted}
+		l.Uncertified = l.incomplete && len(l.Kinds) > 0 && cmp.Or(refusal, l.conflict, l.refusal) == nil
 		why := l.why()
 		if why == "" && refusal != nil {
 			why = "its Gateway is not accepted"

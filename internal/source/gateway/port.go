@@ -8,16 +8,16 @@ import (
 	"minato/internal/model"
 )
 
-// joinPorts gives an accepted Gateway the ports of its valid listeners. It returns the groups of its target ports.
+// joinPorts gives a Gateway the ports of its listeners. It returns the groups of its target ports.
 func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 	seen := map[socket]bool{}
 	for _, l := range g.AllListeners() {
 		at := socket{l.Port, l.Protocol.Transport()}
-		if !l.Valid || seen[at] {
+		p := model.GatewayPort{Number: at.port, Protocol: at.protocol, Proxied: l.Protocol.Proxied()}
+		if seen[at] || !l.Valid && (!l.Uncertified || j.target(p) == 0) {
 			continue
 		}
 		seen[at] = true
-		p := model.GatewayPort{Number: at.port, Protocol: at.protocol, Proxied: l.Protocol.Proxied()}
 		if p.Proxied {
 			p.Target = j.target(p)
 		} else {

@@ -20,7 +20,7 @@ const switches = "watch-ingress-without-class ingress-class-by-name profiling up
 
 // processFlags only concern the process of ingress-nginx, or say what minato is told in another way.
 const processFlags = "apiserver-host certificate-authority kubeconfig ingress-class ingress-class-by-name configmap " +
-	"publish-service sync-period sync-rate-limit profiling profiler-port health-check-path health-check-timeout " +
+	"publish-service sync-period sync-rate-limit profiling profiler-port health-check-timeout " +
 	"healthz-port healthz-host election-id election-ttl disable-leader-election update-status-on-shutdown " +
 	"status-update-interval deep-inspect monitor-max-batch-size http-port https-port " +
 	"ssl-passthrough-proxy-port default-server-port status-port stream-port internal-logger-address " +
@@ -84,6 +84,8 @@ func (g *Global) readFlags(args []string) {
 			m.Excluded = append(m.Excluded, elements(value)...)
 		case name == "publish-status-address":
 			f.PublishAddresses = elements(value)
+		case name == "health-check-path":
+			f.HealthPath = value
 		case name == "controller-class":
 			f.ControllerClass = value
 		case name == "watch-namespace":
