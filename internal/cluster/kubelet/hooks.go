@@ -3,6 +3,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -92,5 +93,5 @@ func awaitBody(response *http.Response) error {
 	if response.ContentLength <= limit {
 		_, _ = io.CopyN(io.Discard, response.Body, limit) // a response that breaks off is a success too
 	}
-	return response.Body.Close()
+	return cmp.Or(response.Request.Context().Err(), response.Body.Close())
 }

@@ -5,6 +5,7 @@ package kubelet
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -56,5 +57,14 @@ func TestAnHTTPHookAwaitsAShortResponseAndStaysAtItsHost(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestAnHTTPHookThatOutlastsItsTimeHasFailed(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	response := &http.Response{Request: new(http.Request).WithContext(ctx), Body: http.NoBody}
+	if err := awaitBody(response); !errors.Is(err, context.Canceled) {
+		t.Errorf("the error is %v", err)
 	}
 }
