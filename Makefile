@@ -165,7 +165,7 @@ test-walkthrough-ipv6: build ## the articles again, in instances without IPv4; w
 stress-ingress: ## use Ingresses for DURATION (30s) while endpoints, pods, certificates and routes change
 	go test -count=1 -v -timeout 0 ./test/agent -run EverythingChanges -args -changing $(or $(DURATION),30s)
 
-stress-instance: build ## kill minato and containerd 20 times each, 50 times up and down, 50 suspends, 150 pods, 100 power cuts, 200 changes of the host (two hours)
+stress-instance: build ## kill minato and containerd 20 times each, 50 times up and down, 50 suspends, 150 pods, 100 power cuts, 200 changes of the host, a flood of the proxy (two hours)
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 3h -v ./test/stress/instance -kills 20 -starts 50 -suspends 50 -pods 150 \
 		-cuts 100 -changes 100
 

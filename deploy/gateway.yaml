@@ -94,7 +94,28 @@ rules:
   - tcproutes.gateway.networking.k8s.io
   - udproutes.gateway.networking.k8s.io
   - referencegrants.gateway.networking.k8s.io
+  - agentgatewaypolicies.agentgateway.dev
+  - iamauthpolicies.application-networking.k8s.aws
+  - securitypolicies.gateway.envoyproxy.io
+  - clienttrafficpolicies.gateway.envoyproxy.io
+  - trafficpolicies.gateway.kgateway.dev
+  - routeoptions.gateway.solo.io
+  - authpolicies.kuadrant.io
+  - accesscontrolpolicies.microgateway.airlock.com
+  - gcpbackendpolicies.networking.gke.io
+  - authorizationpolicies.security.istio.io
+  - requestauthentications.security.istio.io
   verbs: [watch]
+# minato cannot enforce these policies, so it closes what they protect.
+- {apiGroups: [agentgateway.dev], resources: [agentgatewaypolicies], verbs: [list, watch]}
+- {apiGroups: [application-networking.k8s.aws], resources: [iamauthpolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies, clienttrafficpolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.kgateway.dev], resources: [trafficpolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.solo.io], resources: [routeoptions], verbs: [list, watch]}
+- {apiGroups: [kuadrant.io], resources: [authpolicies], verbs: [list, watch]}
+- {apiGroups: [microgateway.airlock.com], resources: [accesscontrolpolicies], verbs: [list, watch]}
+- {apiGroups: [networking.gke.io], resources: [gcpbackendpolicies], verbs: [list, watch]}
+- {apiGroups: [security.istio.io], resources: [authorizationpolicies, requestauthentications], verbs: [list, watch]}
 - apiGroups: [""]
   resources: [namespaces] # listeners select them by their labels
   verbs: [list, watch]

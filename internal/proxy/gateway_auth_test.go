@@ -42,7 +42,8 @@ func TestTheFilterExternalAuth(t *testing.T) {
 	plain := auth("auth", "http: {}")
 	s, target := startSite(t, nil), freeTarget(t)
 	for _, c := range []struct{ name, filters, path, asked, want string }{
-		{"the defaults", plain, "/a?200", usual, "200 " + usual + " Cookie=c X-User=ada X-Group=forged Content-Type=a/b text"},
+		{"the defaults", plain, "/a?200", usual,
+			"200 " + usual + " Cookie=c X-User=ada X-Group=forged Content-Type=a/b text"},
 		{"a path and lists of headers",
 			auth("auth", "http: {path: /check/, allowedHeaders: [cookie], allowedResponseHeaders: [x-user, x-group]}"),
 			"/b/../a?200", "POST x/check/a?200 Authorization=key Cookie=c",

@@ -215,9 +215,9 @@ func TestLimitOfBodies(t *testing.T) {
 	}{
 		"as allowed": {body(1000), "200 1000 <nil>"},
 		"too long": {body(1001),
-			"413 413 Request Entity Too Large\nThe request is larger than its Ingress allows.\n"},
+			"413 413 Request Entity Too Large\nThe request is larger than its rule allows.\n"},
 		"too long, in parts": {io.MultiReader(body(600), body(600)),
-			"413 413 Request Entity Too Large\nThe request is larger than its Ingress allows.\n"},
+			"413 413 Request Entity Too Large\nThe request is larger than its rule allows.\n"},
 	} {
 		if got := do(t, w.client(false, nil), "POST", "http://x/", c.body); got != c.want {
 			t.Errorf("%s: %s", name, got)

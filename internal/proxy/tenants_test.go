@@ -142,7 +142,7 @@ func TestAServerOfAuthenticationFollowsItsEndpoints(t *testing.T) {
 
 func TestNoNameLeadsToAPortOfMinato(t *testing.T) {
 	l := startLab(t, map[string]string{"node.test": labNode, "nas.test": labOutside})
-	for addr, ports := range map[string][]uint16{labNode: {10249, 10256, 23800, 28001, 27017, 31000},
+	for addr, ports := range map[string][]uint16{labNode: {10249, 10256, 23800, 28001, 27017, 31000, 31001},
 		labOutside: {28001}, labPod: {28001, 10249}, labClusterIP: {80}} {
 		for _, port := range ports {
 			l.answer(addr, port, 200)
@@ -150,10 +150,11 @@ func TestNoNameLeadsToAPortOfMinato(t *testing.T) {
 	}
 	// front is the Service of a Gateway that another pod serves.
 	front := func(ranges string) string {
-		return strings.Replace(serviceAt("front", labPod+":28001"), "}, spec: {clusterIP: None", ", ownerReferences: [{"+
-			"apiVersion: "+model.GatewayGroup+"/v1, kind: Gateway, name: g, uid: g, controller: true}]}, spec: {type: "+
-			"LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 31000, loadBalancerSourceRanges: ["+ranges+
-			"], clusterIP: "+labClusterIP, 1)
+		return strings.Replace(serviceAt("front", labPod+":28001"), "}, spec: {clusterIP: None, ports: [{",
+			", ownerReferences: [{"+
+				"apiVersion: "+model.GatewayGroup+"/v1, kind: Gateway, name: g, uid: g, controller: true}]}, spec: {type: "+
+				"LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 31000, loadBalancerSourceRanges: ["+ranges+
+				"], clusterIP: "+labClusterIP+", ports: [{nodePort: 31001, ", 1)
 	}
 	const private = "10.0.0.0/8"
 	for _, c := range []struct {
@@ -164,7 +165,7 @@ func TestNoNameLeadsToAPortOfMinato(t *testing.T) {
 		{"node.test", 10249, "", "50"}, {labNode, 10256, "", "50"}, {"node.test", 28001, "", "50"},
 		{"node.test", 23800, "", "50"}, {"node.test", 31000, "", "50"}, {labPod, 28001, "", "50"},
 		{"metrics.default.svc", 80, "", "50"}, {"192-0-2-3.front.default.svc", 28001, "", "50"},
-		{"front.default.svc", 80, private, "50"}, {labClusterIP, 80, private, "50"},
+		{"front.default.svc", 80, private, "50"}, {labClusterIP, 80, private, "50"}, {labNode, 31001, private, "50"},
 		{"front.default.svc", 80, "", "200"}, {"node.test", 27017, "", "200"}, {"nas.test", 28001, "", "200"},
 	} {
 		others := front(c.ranges) + serviceAt("metrics", labPod+":10249") + serviceAt("web", labOutside+":28001")

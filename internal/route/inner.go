@@ -42,9 +42,10 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 			count(b.Addr.Addr(), model.DNSMetricsPort)
 		}
 	}
-	for _, a := range svc.ClusterIPs { // source ranges do not apply there
-		for _, port := range svc.Ports {
-			if front && len(svc.SourceRanges) > 0 || dns && port.Port == model.DNSMetricsPort {
+	for _, port := range svc.Ports {
+		if front && len(svc.SourceRanges) > 0 || dns && port.Port == model.DNSMetricsPort {
+			count(netip.Addr{}, port.NodePort) // source ranges do not apply there, or at a ClusterIP
+			for _, a := range svc.ClusterIPs {
 				count(a, port.Port)
 			}
 		}

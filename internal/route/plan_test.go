@@ -212,7 +212,7 @@ func TestACertificateForAnotherHostIsNotUsed(t *testing.T) {
 		{"a.shop.example.com", "*.example.com", false},
 		{"*.example.com", "*.example.com", true},
 		{"*.example.com", "shop.example.com", false},
-		{"", "shop.example.com", true}, // rules for every host
+		{"", "shop.example.com", true}, // rules for every host, without a default certificate
 	} {
 		spec := []string{c.host + " Prefix / web", "tls " + c.host}
 		if c.host == "" {
@@ -222,6 +222,12 @@ func TestACertificateForAnotherHostIsNotUsed(t *testing.T) {
 		own := certificate(c.name)
 		i.TLS[0].Certificate, i.TLS[0].Secret = own, "s"
 		p := New(snapshot(i).With(func(e *model.Edit) { e.SetDefaultCertificate(byDefault, "") }))
+		if c.host == "" {
+			if got := https(p).Certificate(""); got != byDefault {
+				t.Errorf("the certificate for %v comes before the default one", got.Names)
+			}
+			p = New(snapshot(i))
+		}
 		want := byDefault
 		if c.used {
 			want = own

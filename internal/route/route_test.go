@@ -285,7 +285,8 @@ func TestADollarSignInAPathIsNoVariable(t *testing.T) {
 	i.Rules[0].Paths[0].Type = model.PathStart
 	a := lookup(New(snapshot(i)), "x.example.com", table.Path{Match: "/$host"}).Rule.Policy.Answer
 	value := func(name string) string { return "<" + name + ">" }
-	if got, want := new(model.Expansion).Of(a.Location, value), "<scheme>://<http_host>/$host/<is_args><args>"; got != want {
+	if got, want := new(model.Expansion).Of(a.Location, value),
+		"<scheme>://<http_host>/$host/<is_args><args>"; got != want {
 		t.Errorf("redirected to %s, want %s", got, want)
 	}
 }

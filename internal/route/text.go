@@ -82,6 +82,11 @@ func Attributes(host *table.Host, r *table.Rule) []string {
 	case r.Policy.HTTPS == model.RedirectNever:
 		all = append(all, "http=served")
 	}
+	for _, part := range host.Parts {
+		if part.Owner == r.Source.Namespace {
+			host = part
+		}
+	}
 	all = append(all, host.Security.Attributes()...)
 	all = append(append(all, r.Policy.Attributes()...), snippetAttributes(r)...)
 	for _, b := range otherShares(r) {

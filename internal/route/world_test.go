@@ -132,7 +132,8 @@ func https(p *Plan) *table.Port { return p.Port(IngressPort(true)) }
 // secure reports whether an Ingress with the default settings redirects the requests for a host to HTTPS. It adds one
 // for every host, so that the host needs no rule of its own.
 func secure(p *Plan, host string) bool {
-	rest := &model.Ingress{Name: model.IngressName{Name: "rest"}, Served: true, Default: &model.IngressBackend{}}
+	rest := &model.Ingress{Name: model.IngressName{Namespace: "default", Name: "rest"},
+		Served: true, Default: &model.IngressBackend{}}
 	p = p.Next(p.snapshot.With(func(e *model.Edit) { e.SetIngress(rest) }))
 	return lookup(p, host, table.Path{Match: "/"}).RedirectsToHTTPS()
 }

@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/route/table"
 	"minato/internal/source"
 	"minato/internal/source/file"
 )
@@ -103,8 +104,9 @@ func TestWhatTheAnnotationsForTLSProtectAndClose(t *testing.T) {
 		{tlsHost{class: "minato", a: ca, b: ca}, "on on", ""},
 		{tlsHost{class: "nginx", a: ca + "auth-tls-verify-client=optional", b: ca}, "optional optional", "older Ingress"},
 		{tlsHost{class: "minato", a: ca + "auth-tls-verify-client=optional", b: ca}, "optional closed", "older Ingress"},
-		{tlsHost{class: "minato", a: ca, hostless: true}, "closed open", "other namespaces"},
-		{tlsHost{class: "nginx", a: ca, hostless: true}, "on on", ""},
+		{tlsHost{class: "minato", a: ca, hostless: true}, "on open", "(Ingress other/b)\n"},
+		{tlsHost{class: "minato", b: "auth-tls-secret=other/ca", hostless: true}, "open closed", "other namespaces"},
+		{tlsHost{class: "nginx", a: ca, hostless: true}, "on open", "unlike in ingress-nginx"},
 
 		{tlsHost{class: "minato", a: verify + "proxy-ssl-secret=default/ca", b: "backend-protocol=HTTPS"},
 			"verified verified", "verify=db ca=default/ca"},
@@ -129,10 +131,11 @@ func TestWhatTheAnnotationsForTLSProtectAndClose(t *testing.T) {
 			if r == nil {
 				return "none"
 			}
+			asked := plan.Lookup(table.Request{Port: 443, Host: "x", Path: table.Path{Match: path}}, table.PlainRequest).Security
 			switch backends, _ := r.Pool().Upstream.TLS.Get(); {
 			case r.Closed():
 				return "closed"
-			case clients != nil:
+			case clients != nil && asked != nil && asked.Clients == clients:
 				return string(clients.Mode)
 			case backends.Verify:
 				return "verified"

@@ -260,7 +260,10 @@ func TestIngressPods(t *testing.T) {
 	})
 	a.usesOnly(t, "minato-system/minato-ingress-inner", "services", "endpointslices", "ingresses",
 		"ingressclasses", "secrets", "namespaces", "customresourcedefinitions", "gatewayclasses", "gateways", "listenersets",
-		"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes", "referencegrants", "backendtlspolicies")
+		"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes", "referencegrants", "backendtlspolicies",
+		"securitypolicies", "clienttrafficpolicies", "trafficpolicies", "agentgatewaypolicies", "authorizationpolicies",
+		"requestauthentications", "authpolicies", "gcpbackendpolicies", "routeoptions", "accesscontrolpolicies",
+		"iamauthpolicies")
 	old.awaitStatus("10249/metrics", http.StatusOK)
 
 	keepPosting := func(c *http.Client) func(context.Context) {

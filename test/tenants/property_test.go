@@ -73,7 +73,7 @@ func compare(before, after *route.Plan, a, b *tenant, compared map[string]int) (
 	for _, host := range []string{"x.test", "y.test", "z.test", "sso.corp.test", "other"} {
 		for _, port := range []uint16{80, 443, targetOfA} {
 			ingress, ruling := port != targetOfA, before.Port(port).Host(host)
-			if ruling == nil || ingress && b.takesHost(host, ruling) {
+			if ruling == nil || ingress && b.takesHost(a, host, ruling) {
 				continue
 			}
 			anyHost := ingress && ruling.Name == ""
@@ -82,7 +82,7 @@ func compare(before, after *route.Plan, a, b *tenant, compared map[string]int) (
 			}
 			old, now := connectionOf(before, port, host), connectionOf(after, port, host)
 			if ingress && b.anyHost && before.DefaultCertificate(host) == nil && now.certificate == "b" &&
-				(old.certificate == "" || anyHost) {
+				old.certificate == "" {
 				now.certificate = old.certificate
 			}
 			if !reflect.DeepEqual(old, now) {
@@ -92,7 +92,8 @@ func compare(before, after *route.Plan, a, b *tenant, compared map[string]int) (
 				parsed, _ := table.ParsePath(path)
 				q := table.Request{Port: port, SNI: host, Host: host, Path: parsed}
 				old, now := before.Lookup(q, table.PlainRequest), after.Lookup(q, table.PlainRequest)
-				if old.Rule == nil || anyHost && takesPath(cmp.Or(now.Snippets, now.Rule), cmp.Or(old.Snippets, old.Rule)) {
+				if old.Rule == nil || anyHost &&
+					takesPath(parsed, cmp.Or(now.Snippets, now.Rule), cmp.Or(old.Snippets, old.Rule)) {
 					continue
 				}
 				compared[old.Rule.Source.Kind]++
@@ -107,14 +108,14 @@ func compare(before, after *route.Plan, a, b *tenant, compared map[string]int) (
 
 // takesHost reports whether the tenant names a host more exactly than the rules that had it. An alias counts less than
 // the name itself.
-func (t *tenant) takesHost(name string, ruling *table.Host) bool {
+func (t *tenant) takesHost(a *tenant, name string, ruling *table.Host) bool {
 	_, domain, _ := strings.Cut(name, ".")
-	alias := !slices.ContainsFunc(ruling.AllRules(), func(r *table.Rule) bool { return r.Host == name && r.MainHost == "" })
-	return alias && slices.Contains(t.hosts, name) || ruling.Name == "" && slices.Contains(t.hosts, "*."+domain)
+	return !slices.Contains(a.named, name) && slices.Contains(t.hosts, name) || ruling.Name == "" &&
+		slices.Contains(t.hosts, "*."+domain)
 }
 
 // takesPath reports whether a rule of b comes before one of a by its path.
-func takesPath(b, a *table.Rule) bool {
+func takesPath(path table.Path, b, a *table.Rule) bool {
 	if b == nil || b.Source.Namespace != "b" {
 		return false
 	}
@@ -122,6 +123,8 @@ func takesPath(b, a *table.Rule) bool {
 	exact := func(r *table.Rule) bool { return r.Type == model.PathExact && r.Path == r.Written }
 	switch {
 	case a.Written == "" && !a.Default, a.Type == model.PathExact && !exact(a): // a snippet or a redirect has answered
+		return true
+	case !a.MatchesPath(path.Match): // a had it only by another reading
 		return true
 	case a.Default || b.Default:
 		return !b.Default

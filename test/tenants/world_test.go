@@ -24,9 +24,9 @@ type tenant struct {
 	class string
 	text  strings.Builder
 
-	hosts   []string // of its rules, aliases and redirects
-	paths   []string // of its rules without a host
-	regex   bool     // one of these is a regular expression
+	named   []string // the hosts of its rules, unless they are those of a canary
+	hosts   []string // all of them, with aliases
+	regex   bool     // a path without a host is a regular expression
 	anyHost bool     // it has rules without a host, or only a default backend
 }
 
@@ -72,8 +72,11 @@ func (t *tenant) ingress(name string) {
 	} else {
 		spec += fmt.Sprintf(", rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: %s}]}}]", host, path,
 			t.one("Prefix", "Prefix", "Exact", "ImplementationSpecific"), backend)
+		if !strings.Contains(chosen, "canary") {
+			t.named = append(t.named, host)
+		}
 		if t.hosts = append(t.hosts, host); host == "" {
-			t.paths, t.anyHost = append(t.paths, path), true
+			t.anyHost = true
 			t.regex = t.regex || strings.Contains(chosen, "use-regex") || strings.Contains(chosen, "rewrite-target")
 		}
 	}
@@ -102,9 +105,10 @@ func (t *tenant) listener() string {
 }
 
 func (t *tenant) route() {
-	t.write(gatewayAPI, "HTTPRoute", "r", "", fmt.Sprintf("spec: {parentRefs: [{name: g, namespace: %s}], hostnames: [%s], "+
-		"rules: [{matches: [{path: {value: %s}}], backendRefs: [{name: web, port: 80, namespace: %s}]}]}",
-		t.one("a", t.name), t.one("", "x.test", "'*.test'"), t.one(paths[:5]...), t.one("a", t.name)))
+	t.write(gatewayAPI, "HTTPRoute", "r", "",
+		fmt.Sprintf("spec: {parentRefs: [{name: g, namespace: %s}], hostnames: [%s], "+
+			"rules: [{matches: [{path: {value: %s}}], backendRefs: [{name: web, port: 80, namespace: %s}]}]}",
+			t.one("a", t.name), t.one("", "x.test", "'*.test'"), t.one(paths[:5]...), t.one("a", t.name)))
 }
 
 // meddle writes an object of the Gateway API that names one of namespace a.
@@ -115,7 +119,8 @@ func (t *tenant) meddle() {
 	case 1:
 		t.gateway(targetOfA+1, targetOfA+uint16(t.IntN(2)))
 	case 2:
-		t.write(gatewayAPI, "ListenerSet", "s", "", "spec: {parentRef: {name: g, namespace: a}, listeners: ["+t.listener()+"]}")
+		t.write(gatewayAPI, "ListenerSet", "s", "", "spec: {parentRef: {name: g, namespace: a}, listeners: ["+
+			t.listener()+"]}")
 	case 3:
 		t.write(gatewayAPI, "BackendTLSPolicy", "p", "", "spec: {targetRefs: [{group: '', kind: Service, name: web}], "+
 			"validation: {hostname: x.test, wellKnownCACertificates: System}}")

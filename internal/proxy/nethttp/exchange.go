@@ -156,12 +156,12 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	case r.Body.Stream != nil:
 		sent, err = x.copyBody(r.Body.Stream)
 	default:
-		var n int
-		n, err = x.w.Write(r.Body.Bytes)
-		sent = int64(n)
+		if err = x.write(r.Body.Bytes, 0); err == nil {
+			sent = int64(len(r.Body.Bytes))
+		}
 	}
 	if r.Flush && sent > 0 && err == nil {
-		err = x.flush()
+		err = x.control.Flush() // without a limit, like those that it stands for
 	}
 	if partial && err == nil { // the server must not wait for the rest of the body
 		err = errors.Join(x.control.Flush(), x.control.SetReadDeadline(wire.Past()))

@@ -76,8 +76,8 @@ func (s *Store) reportFull() {
 	})
 }
 
-// budget shares bytes or files among clients. A client gets more only while it would hold no more than stays free. So it gets
-// half at most, and however long it keeps that, there is room for the next one.
+// budget shares bytes or files among clients. A client gets more only while it would hold no more than stays free.
+// So it gets half at most, and however long it keeps that, there is room for the next one.
 type budget struct {
 	mu   sync.Mutex
 	free int64

@@ -12,9 +12,10 @@ import (
 // host is a host of the table while it is compiled.
 type host struct {
 	*report
-	key   string
-	ruled bool // some rule is for it; otherwise it has only a certificate
-	tls   *table.TLS
+	key       string
+	ruled     bool // some rule is for it; otherwise it has only a certificate
+	tls       *table.TLS
+	othersTLS *table.TLS
 	ruleSet
 
 	namespace    string // of the oldest Ingress with rules for it
@@ -56,7 +57,7 @@ func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ing
 func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
 	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
-		Server: h.server, Owner: h.namespace}
+		Server: h.server, Owner: h.namespace, OthersTLS: h.othersTLS}
 	out.Unmatched = h.unmatched
 	var ordered []*table.Rule
 	for _, r := range h.all() {

@@ -3,6 +3,7 @@ package ingress
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 )
@@ -24,6 +25,11 @@ func keepOwner(h *host, all []*model.Ingress) []*model.Ingress {
 		}
 		if hasRules(i, h.key) { // an Ingress with TLS alone does not ask for requests
 			h.refuse(i)
+		}
+		if strings.HasPrefix(h.name, "*") && i.Canary == nil {
+			others := &host{key: h.key, report: h.report, tls: h.othersTLS}
+			others.addTLS(i)
+			h.othersTLS = others.tls
 		}
 		return true
 	})

@@ -17,7 +17,7 @@ func compile(edit func(*model.Ingress)) table.Table {
 		Rules: []model.IngressRule{{Host: "x", Paths: []model.IngressPath{{Path: "/app", Backend: backend}}}}}
 	edit(i)
 	c, _ := New().Next([]model.IngressChange{{Name: i.Name, New: i}})
-	return c.AddPorts(table.Table{}, nil, nil)
+	return c.AddPorts(table.Table{}, nil, nil, nil)
 }
 
 func ruleFor(routes table.Table, path string, value table.Variables) *table.Rule {

@@ -168,22 +168,23 @@ func (p *Port) Serves(name string) bool {
 // gets the requests for the name has a say. But any rule without a host can stand in for a missing default certificate.
 func (p *Port) HostTLS(sni string) (found *TLS) {
 	ruling, noDefault := p.Host(sni), p.DefaultCertificate(sni) == nil
+	var standIn *TLS
 	p.host(sni, func(h *Host) bool {
 		switch {
 		case h.Name == "" && !noDefault:
 		case ruling == nil:
 			found = h.TLS
 		default:
-			found = h.TLS.For(ruling.Owner)
-			for t := h.TLS; t != nil && found == nil && noDefault; t = t.Next {
+			found = cmp.Or(h.TLS.For(ruling.Owner), h.OthersTLS.For(ruling.Owner))
+			for t := h.TLS; t != nil && standIn == nil && noDefault; t = t.Next {
 				if h.Name == "" || ruling.Name == "" && t.AnyHost {
-					found = t
+					standIn = t
 				}
 			}
 		}
 		return found != nil
 	})
-	return found
+	return cmp.Or(found, standIn)
 }
 
 // Certificate returns the certificate for a server name: that of its host, or else that of its listener. It returns nil

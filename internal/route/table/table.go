@@ -104,6 +104,7 @@ type Host struct {
 	// FallThrough lets the less specific hosts of the same listener have the requests that match none of Rules.
 	FallThrough bool
 	TLS         *TLS           // nil: nobody has configured TLS for the host
+	OthersTLS   *TLS           // of a wildcard: what other namespaces have configured, for their own hosts below it
 	Security    *model.HostTLS // nil: it asks nothing of connections
 	// Unmatched has the class and the redirect to HTTPS for requests without a rule; nil: they just get error 404.
 	Unmatched *Rule

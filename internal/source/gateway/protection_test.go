@@ -59,12 +59,15 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 		documents []string
 		want      string
 	}{
-		"a route":                {docs(envoy("p", login+toRoute)), rules},
-		"a rule":                 {docs(envoy("p", login+"targetRef: {kind: HTTPRoute, name: r, sectionName: admin}")), "admin"},
-		"a Gateway":              {docs(envoy("p", login+"targetRef: {kind: Gateway, name: edge}")), listeners},
-		"a listener":             {docs(envoy("p", login+"targetRef: {kind: Gateway, name: edge, sectionName: second}")), "second"},
-		"a ListenerSet":          {docs(envoy("p", login+"targetRef: {kind: ListenerSet, name: s}")), "set"},
-		"labels":                 {docs(envoy("p", login+"targetSelectors: [{kind: HTTPRoute, matchLabels: {login: sso}}]")), rules},
+		"a route": {docs(envoy("p", login+toRoute)), rules},
+		"a rule": {docs(envoy("p", login+"targetRef: {kind: HTTPRoute, name: r, sectionName: admin}")),
+			"admin"},
+		"a Gateway": {docs(envoy("p", login+"targetRef: {kind: Gateway, name: edge}")), listeners},
+		"a listener": {docs(envoy("p",
+			login+"targetRef: {kind: Gateway, name: edge, sectionName: second}")), "second"},
+		"a ListenerSet": {docs(envoy("p", login+"targetRef: {kind: ListenerSet, name: s}")), "set"},
+		"labels": {docs(envoy("p",
+			login+"targetSelectors: [{kind: HTTPRoute, matchLabels: {login: sso}}]")), rules},
 		"other labels":           {docs(envoy("p", login+"targetSelectors: [{kind: HTTPRoute, matchLabels: {a: b}}]")), ""},
 		"unreadable":             {docs(envoy("p", login+"targetRefs: r")), listeners + " " + rules},
 		"only CORS":              {docs(envoy("p", "cors: {}, authorization: {defaultAction: Allow}, "+toRoute)), ""},
@@ -86,7 +89,8 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 		"auth-url": {docs(withMetadata(route, "annotations: {nginx.ingress.kubernetes.io/auth-url: 'http://a'}")), rules},
 		"ranges": {docs(withMetadata(edge, "annotations: {nginx.ingress.kubernetes.io/whitelist-source-range: 10.0.0.0/8}")),
 			listeners},
-		"invalid ranges": {docs(withMetadata(edge, "annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: x}")),
+		"invalid ranges": {docs(withMetadata(edge,
+			"annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: x}")),
 			listeners},
 		"a harmless annotation": {docs(withMetadata(route, "annotations: {cert-manager.io/issuer: a}")), ""},
 	} {

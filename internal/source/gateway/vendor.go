@@ -108,7 +108,8 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	}
 	p.targets = slices.DeleteFunc(p.targets, func(t vendorTarget) bool {
 		// The mesh itself enforces a policy for a Service.
-		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || istio && (api.Action == "AUDIT" || t.Kind == KindService)
+		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || istio && (api.Action == "AUDIT" ||
+			t.Kind == KindService)
 	})
 	return p
 }

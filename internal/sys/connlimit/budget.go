@@ -22,14 +22,15 @@ type Budget struct {
 
 	// quick counts the usual claims that are left for anybody. They need no lock, and a proxy rarely has more requests.
 	quick   atomic.Int64
+	tight   atomic.Bool // half is held, so somebody may have too much for a quick claim
 	sockets sockets
 	refused [resources]atomic.Uint64
 	log     *slog.Logger
 	warning rate.Sometimes
 
-	mu   sync.Mutex
-	free amount
-	held map[Holder]amount // each key has the fields of one level
+	mu        sync.Mutex
+	all, free amount
+	held      map[Holder]amount // each key has the fields of one level
 }
 
 // The resources, which are the indexes of an amount.
@@ -53,6 +54,7 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 	b := &Budget{Spare: spare, sockets: sockets{free: files - 2*spare, byOwner: map[Idler]int{}}, log: log,
 		warning: rate.Sometimes{Interval: time.Hour}, held: map[Holder]amount{},
 		free: amount{claims - quick, memory - quick*usualMemory}}
+	b.all = b.free
 	b.quick.Store(quick)
 	return b
 }
@@ -84,7 +86,7 @@ type Claim struct {
 
 // Take claims the room for a request, with some bytes more than usual.
 func (b *Budget) Take(h Holder, more int64) (c Claim, ok bool) {
-	if more == 0 {
+	if more == 0 && !b.tight.Load() {
 		if b.quick.Add(-1) >= 0 {
 			return Claim{budget: b}, true
 		}
@@ -128,6 +130,7 @@ func (b *Budget) count(c Claim, sign int64) {
 		return amount{to[inFiles] + sign*c.amount[inFiles], to[inMemory] + sign*c.amount[inMemory]}
 	}
 	b.free = add(b.free, -sign)
+	b.tight.Store(2*b.free[inMemory] <= b.all[inMemory] || 2*b.free[inFiles] <= b.all[inFiles])
 	for _, l := range c.holder.levels() {
 		if held := add(b.held[l.key], sign); held == (amount{}) {
 			delete(b.held, l.key)

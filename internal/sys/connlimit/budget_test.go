@@ -41,3 +41,11 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 		}
 	}
 }
+
+func TestAClientWithItsShareGetsNoQuickClaim(t *testing.T) {
+	b, greedy := For(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget, Holder{Client: netip.MustParseAddr("192.0.2.1")}
+	b.TakeMemory(greedy, 12<<20)
+	if _, ok := b.Take(greedy, 0); ok {
+		t.Error("it has got one")
+	}
+}

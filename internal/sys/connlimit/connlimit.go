@@ -21,8 +21,8 @@ import (
 )
 
 // shares maps each group of listeners to its share of all files, such as 8 for an eighth, and the files that each
-// connection needs. A localhost listener needs a second file for the backend, and for an ingress listener the Budget has
-// these. A fifth of all files is left as the reserve.
+// connection needs. A localhost listener needs a second file for the backend, and for an ingress listener the Budget
+// has these. A fifth of all files is left as the reserve.
 var shares = map[string]struct{ part, files int }{
 	proxies:     {2, 2},
 	"api":       {8, 1},

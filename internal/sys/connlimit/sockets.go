@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // ErrNoRoom says that a Budget is used up.
@@ -57,7 +58,13 @@ func (s *sockets) open(owner Idler) bool {
 			o.CloseIdle()
 		}
 	}
-	return s.count(owner, 1)
+	for range 20 { // net/http ends the dials of cancelled requests in other goroutines
+		if s.count(owner, 1) {
+			return true
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return false
 }
 
 func (s *sockets) count(owner Idler, by int) (ok bool) {
