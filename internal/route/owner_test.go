@@ -69,3 +69,14 @@ func TestBothSidesAreToldOfAHostThatIsTaken(t *testing.T) {
 		t.Errorf("the explanation of error 404 is\n%s", got)
 	}
 }
+
+func TestClientCertificatesWithoutAHostNeedTheOldestNamespace(t *testing.T) {
+	younger := inNamespace("other", newIngress(t, "b", "(any) Prefix /b api"))
+	younger.Policy.TLS = &model.TLSPolicy{Clients: &model.ClientAuth{Mode: model.ClientRequired}}
+	p := New(snapshot(newIngress(t, "a", "(any) Prefix /a web"), younger))
+	told := strings.Join(p.Problems(younger.Name), "; ")
+	got := service(p, "x", "/a") + service(p, "x", "/b")
+	if got != "web503" || !strings.Contains(told, "other namespaces") {
+		t.Errorf("requests go to %s, and the owner is told %q", got, told)
+	}
+}

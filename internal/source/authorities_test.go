@@ -105,7 +105,6 @@ func TestWhatTheAnnotationsForTLSProtectAndClose(t *testing.T) {
 		{tlsHost{class: "nginx", a: ca + "auth-tls-verify-client=optional", b: ca}, "optional optional", "older Ingress"},
 		{tlsHost{class: "minato", a: ca + "auth-tls-verify-client=optional", b: ca}, "optional closed", "older Ingress"},
 		{tlsHost{class: "minato", a: ca, hostless: true}, "on open", "(Ingress other/b)\n"},
-		{tlsHost{class: "minato", b: "auth-tls-secret=other/ca", hostless: true}, "open closed", "other namespaces"},
 		{tlsHost{class: "nginx", a: ca, hostless: true}, "on open", "unlike in ingress-nginx"},
 
 		{tlsHost{class: "minato", a: verify + "proxy-ssl-secret=default/ca", b: "backend-protocol=HTTPS"},

@@ -181,7 +181,8 @@ func addresses(w *world) {
 	w.patch("Gateway/"+long, "{spec: {addresses: [{value: 192.0.2.7}]}}")
 	w.expect(w.status("Gateway/"+long), "own["+working, "IPAddress=192.0.2.7;")
 	w.patch("Gateway/"+long,
-		"{spec: {infrastructure: {annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: x}}}}")
+		"{spec: {infrastructure: {annotations: {service.kubernetes.io/topology-mode: a, "+
+			"service.kubernetes.io/topology-aware-hints: b}}}}")
 	w.expect(w.status("Gateway/"+long), "Programmed=False/NoResources", "IPAddress=192.0.2.7;") // the API refuses it
 	w.expect(w.front(long), "@node1")
 	w.delete("Gateway/" + long)
