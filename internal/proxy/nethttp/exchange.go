@@ -143,7 +143,8 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		h["Content-Length"] = []string{strconv.FormatInt(r.Body.Length, 10)}
 	}
 	// What follows a body that was read in part must never be taken for another request.
-	partial := x.client.framed != nil && x.request.Body.Stream != nil && !x.upload.ended.Load()
+	uploading := x.request.Body.Stream != nil && !x.upload.ended.Load()
+	partial := uploading && x.client.framed != nil
 	if r.Last || partial {
 		h.Set("Connection", "close")
 	}
@@ -159,6 +160,11 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		if err = x.write(r.Body.Bytes, 0); err == nil {
 			sent = int64(len(r.Body.Bytes))
 		}
+	}
+	if uploading && !partial && r.Status >= http.StatusMultipleChoices && sent > 0 && err == nil {
+		// net/http resets the stream after the response, and curl 7.88 drops a body that arrives together with the reset.
+		err = x.flush()
+		time.Sleep(wire.Patience)
 	}
 	if r.Flush && sent > 0 && err == nil {
 		err = x.control.Flush() // without a limit, like those that it stands for

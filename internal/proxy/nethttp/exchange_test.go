@@ -4,8 +4,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"minato/internal/proxy/message"
+	"minato/internal/proxy/wire"
 )
 
 // A server that stops has set Connection before the handler runs.
@@ -19,5 +21,16 @@ func TestEarlyHintsLeaveTheHeaderOfTheResponseAsItWas(t *testing.T) {
 	}
 	if h := w.Header(); len(h) != 1 || h.Get("Connection") != "close" {
 		t.Errorf("the response has %v", h)
+	}
+}
+
+func TestAnErrorDuringAnUploadIsSentWellBeforeItsStreamIsReset(t *testing.T) {
+	w := httptest.NewRecorder()
+	x := &exchange{w: w, control: *http.NewResponseController(w), client: new(client), silence: time.Minute}
+	x.request.Body.Stream = &x.upload
+	began := time.Now()
+	_, err := x.Respond(&message.Response{Status: 413, Body: message.Bytes([]byte("too large"))})
+	if took := time.Since(began); err != nil || !w.Flushed || took < wire.Patience {
+		t.Errorf("it returns after %s with %v; flushed: %t", took, err, w.Flushed)
 	}
 }
