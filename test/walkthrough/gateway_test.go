@@ -61,4 +61,24 @@ func TestGatewayExamples(t *testing.T) {
 			return err
 		})
 	}
+	t.Run("APolicyOfAnotherVendorCloses", func(t *testing.T) {
+		world.Eventually(t, podTime, func() error { // the first attempt only installs the definition
+			return w.Shell("/", "echo '"+securityPolicy+"' | kubectl apply -f -").Err
+		})
+		w.Kubectl(t, "wait", "--for=condition=Accepted=false", "--timeout=2m", "gateway/closed")
+		wantText(t, w.Kubectl(t, "get", "gateway/closed", "-o", "json"), "cannot enforce SecurityPolicy default/login")
+	})
 }
+
+const securityPolicy = `---
+{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
+ metadata: {name: securitypolicies.gateway.envoyproxy.io},
+ spec: {group: gateway.envoyproxy.io, scope: Namespaced, names: {kind: SecurityPolicy, plural: securitypolicies},
+  versions: [{name: v1alpha1, served: true, storage: true,
+   schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: closed},
+ spec: {gatewayClassName: minato, listeners: [{name: http, port: 80, protocol: HTTP}]}}
+---
+{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {name: login},
+ spec: {oidc: {}, targetRefs: [{kind: Gateway, name: closed}]}}`

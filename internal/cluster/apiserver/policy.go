@@ -12,6 +12,8 @@ import (
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
 	"k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac/bootstrappolicy"
+
+	"minato/internal/model"
 )
 
 // policy contains the default permissions of users and components.
@@ -124,7 +126,7 @@ func agentRole() rbacv1.ClusterRole {
 		return rbacv1.PolicyRule{APIGroups: []string{group}, Verbs: verbs, Resources: resources}
 	}
 	read := bootstrappolicy.Read
-	return rbacv1.ClusterRole{
+	role := rbacv1.ClusterRole{
 		ObjectMeta: metav1.ObjectMeta{Name: "minato:agent"},
 		Rules: []rbacv1.PolicyRule{
 			rule("", read, "services", "nodes", "namespaces", "pods", "configmaps", "secrets"),
@@ -139,4 +141,8 @@ func agentRole() rbacv1.ClusterRole {
 			rule("", []string{"create", "patch"}, "events"),
 		},
 	}
+	for _, k := range model.VendorKinds() {
+		role.Rules = append(role.Rules, rule(k.Group, read, k.Resource))
+	}
+	return role
 }

@@ -36,6 +36,8 @@ func TestGatewaysInManifests(t *testing.T) {
 			"}], validation: {hostname: a.example, "+trust+"}")
 	}
 	http, https, all := explain.Query{To: "http://a.example/"}, explain.Query{To: "https://a.example/"}, explain.Query{}
+	login := document("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", "auth",
+		"oidc: {}, targetRef: {group: gateway.networking.k8s.io, kind: HTTPRoute, name: shop}")
 	for _, c := range []struct {
 		name, manifests string
 		q               explain.Query
@@ -83,6 +85,9 @@ func TestGatewaysInManifests(t *testing.T) {
 		{"another vendor's policy", edge + shop + document("a.example/v1", "SecurityPolicy", "auth",
 			"targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: shop}]"), all,
 			[]string{"SecurityPolicy default/auth: minato does not apply this policy to HTTPRoute shop", "protects is open"}},
+		{"a policy that closes", gateway("edge", "minato", plain) + shop + login, all,
+			[]string{"1 broken", "cannot enforce SecurityPolicy default/auth (oidc)"}},
+		{"its own controller enforces it", edge + shop + login, all, []string{"0 broken", "protects is closed"}},
 		{"the same with one target", edge + shop + document("a.example/v1", "Limit", "l",
 			"targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: edge}"), http,
 			[]string{"Limit default/l: minato does not apply this policy to Gateway edge"}},

@@ -74,8 +74,8 @@ func (j *join) selects(policy *vertex, t vendorTarget, s *spec) bool {
 		!j.granted(policy.vendor.group, policy.Ref, to) {
 		return false
 	}
-	have, _ := labels.ConvertSelectorToLabelsMap(s.labels)     // the API has checked them
-	if policy.vendor.group == istioGroup && s.gateway != nil { // it selects the pods that it makes for a Gateway
+	have, _ := labels.ConvertSelectorToLabelsMap(s.labels)           // the API has checked them
+	if policy.vendor.group == model.IstioGroup && s.gateway != nil { // it selects the pods that it makes for a Gateway
 		maps.Copy(have, stringMap(ptr.Deref(s.gateway.Infrastructure, v1.GatewayInfrastructure{}).Labels))
 		have[model.GatewayGroup+"/gateway-name"], have["istio.io/gateway-name"] = s.Ref.Name, s.Ref.Name
 	}

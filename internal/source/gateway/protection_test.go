@@ -2,6 +2,8 @@ package gateway_test
 
 import (
 	"fmt"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -109,4 +111,16 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 	}
 	check(t, base, []example{{"the status names the policy", docs(envoy("p", login+toRoute)),
 		docs("Accepted=False(UnsupportedValue)", "cannot enforce SecurityPolicy default/p (oidc)")}})
+}
+
+func TestTheManifestsLetProxiesReadAllPolicies(t *testing.T) {
+	rights, err := os.ReadFile("../../../deploy/gateway.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, k := range model.VendorKinds() {
+		if !regexp.MustCompile(`\[` + k.Group + `], resources: .*\b` + k.Resource + `\b.*\[list, watch]`).Match(rights) {
+			t.Errorf("there is no rule for %s.%s", k.Resource, k.Group)
+		}
+	}
 }

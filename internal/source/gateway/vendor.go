@@ -12,42 +12,10 @@ import (
 	"minato/internal/model"
 )
 
-// vendorKind is a policy by which another implementation protects Gateways, routes or their Services.
-type vendorKind struct {
-	Kind
-	fields string // of the spec that keep requests out, separated by spaces; empty: every such policy does
-}
-
-const istioGroup = "security.istio.io"
-
-var (
-	alpha       = []string{"v1alpha1"}
-	vendorKinds = []vendorKind{
-		{Kind{"gateway.envoyproxy.io", "SecurityPolicy", "securitypolicies", alpha},
-			"apiKeyAuth authorization basicAuth extAuth jwt oidc"},
-		{Kind{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alpha}, "tls.clientValidation"},
-		{Kind{"gateway.kgateway.dev", "TrafficPolicy", "trafficpolicies", alpha},
-			"acl apiKeyAuth basicAuth extAuth jwt jwtAuth oauth2 rbac"},
-		{Kind{"agentgateway.dev", "AgentgatewayPolicy", "agentgatewaypolicies", alpha},
-			"backend.extAuth backend.mcp.authentication backend.mcp.authorization frontend.networkAuthorization " +
-				"traffic.apiKeyAuthentication traffic.authorization traffic.basicAuthentication traffic.extAuth " +
-				"traffic.jwtAuthentication"},
-		{Kind{istioGroup, "AuthorizationPolicy", "authorizationpolicies", []string{"v1", "v1beta1"}}, ""},
-		{Kind{istioGroup, "RequestAuthentication", "requestauthentications", []string{"v1", "v1beta1"}}, "jwtRules"},
-		{Kind{"kuadrant.io", "AuthPolicy", "authpolicies", []string{"v1", "v1beta3", "v1beta2"}}, ""},
-		{Kind{"networking.gke.io", "GCPBackendPolicy", "gcpbackendpolicies", []string{"v1"}},
-			"default.iap.enabled default.securityPolicy"},
-		{Kind{"gateway.solo.io", "RouteOption", "routeoptions", []string{"v1"}},
-			"options.extauth options.jwtProvidersStaged options.rbac"},
-		{Kind{"microgateway.airlock.com", "AccessControlPolicy", "accesscontrolpolicies", alpha}, ""},
-		{Kind{"application-networking.k8s.aws", "IAMAuthPolicy", "iamauthpolicies", alpha}, ""},
-	}
-)
-
 // VendorKinds lists the policies of other vendors that close what they protect.
 func VendorKinds() (all []Kind) {
-	for _, k := range vendorKinds {
-		all = append(all, k.Kind)
+	for _, k := range model.VendorKinds() {
+		all = append(all, Kind{k.Group, k.Name, k.Resource, k.Versions})
 	}
 	return all
 }
@@ -83,15 +51,15 @@ type vendorSpec struct {
 // readVendorPolicy returns nil if the object has another kind. If its targets cannot be read, it protects all Gateways
 // and routes of its namespace.
 func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendorPolicy {
-	i := slices.IndexFunc(vendorKinds, func(k vendorKind) bool { return k.Name == ref.Kind })
+	i := slices.IndexFunc(model.VendorKinds(), func(k model.VendorKind) bool { return k.Name == ref.Kind })
 	if i < 0 {
 		return nil
 	}
-	k := vendorKinds[i]
+	k := model.VendorKinds()[i]
 	p := &vendorPolicy{group: k.Group, title: ref.String()}
-	if used := slices.DeleteFunc(strings.Fields(k.fields), func(f string) bool { return !isOn(u, f) }); len(used) > 0 {
+	if used := slices.DeleteFunc(strings.Fields(k.Fields), func(f string) bool { return !isOn(u, f) }); len(used) > 0 {
 		p.title += " (" + strings.Join(used, ", ") + ")"
-	} else if k.fields != "" {
+	} else if k.Fields != "" {
 		return p
 	}
 	api, err := decode[vendorSpec](u, new(spec))
@@ -102,7 +70,7 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	if p.targets = append(api.TargetRefs, api.TargetSelectors...); api.TargetRef != nil {
 		p.targets = append(p.targets, *api.TargetRef)
 	}
-	istio := k.Group == istioGroup
+	istio := k.Group == model.IstioGroup
 	if istio && len(p.targets) == 0 {
 		p.targets = []vendorTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
 	}

@@ -13,7 +13,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
@@ -54,10 +53,10 @@ func (s *Set) build() error {
 		}
 	}
 	s.objects = slices.DeleteFunc(s.objects, func(o *object) bool { return o.rejected })
-	s.Objects = []runtime.Object{newNode(), &networkingv1.ServiceCIDR{
+	s.Objects = append(s.Objects, newNode(), &networkingv1.ServiceCIDR{
 		ObjectMeta: metav1.ObjectMeta{Name: "kubernetes"},
 		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: []string{servicesIPv4, servicesIPv6}},
-	}}
+	})
 	namespaces := map[string]bool{"": true}
 	addNamespace := func(name string) {
 		if o := s.byKey[key{"Namespace", "", name}]; !namespaces[name] && (o == nil || o.rejected) {

@@ -1,0 +1,40 @@
+package model
+
+import "slices"
+
+// VendorKind is a policy by which another implementation protects Gateways, routes or their Services.
+type VendorKind struct {
+	Group, Name, Resource string
+	Versions              []string // the newest first
+	Fields                string   // of the spec that keep requests out, with spaces between; empty: every policy does
+}
+
+// IstioGroup is the group of Istio's policies.
+const IstioGroup = "security.istio.io"
+
+// VendorKinds lists the policies that close what they protect. The proxies need the right to read them.
+func VendorKinds() []VendorKind { return slices.Clip(vendorKinds) }
+
+var (
+	alpha       = []string{"v1alpha1"}
+	vendorKinds = []VendorKind{
+		{"gateway.envoyproxy.io", "SecurityPolicy", "securitypolicies", alpha,
+			"apiKeyAuth authorization basicAuth extAuth jwt oidc"},
+		{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alpha, "tls.clientValidation"},
+		{"gateway.kgateway.dev", "TrafficPolicy", "trafficpolicies", alpha,
+			"acl apiKeyAuth basicAuth extAuth jwt jwtAuth oauth2 rbac"},
+		{"agentgateway.dev", "AgentgatewayPolicy", "agentgatewaypolicies", alpha,
+			"backend.extAuth backend.mcp.authentication backend.mcp.authorization frontend.networkAuthorization " +
+				"traffic.apiKeyAuthentication traffic.authorization traffic.basicAuthentication traffic.extAuth " +
+				"traffic.jwtAuthentication"},
+		{IstioGroup, "AuthorizationPolicy", "authorizationpolicies", []string{"v1", "v1beta1"}, ""},
+		{IstioGroup, "RequestAuthentication", "requestauthentications", []string{"v1", "v1beta1"}, "jwtRules"},
+		{"kuadrant.io", "AuthPolicy", "authpolicies", []string{"v1", "v1beta3", "v1beta2"}, ""},
+		{"networking.gke.io", "GCPBackendPolicy", "gcpbackendpolicies", []string{"v1"},
+			"default.iap.enabled default.securityPolicy"},
+		{"gateway.solo.io", "RouteOption", "routeoptions", []string{"v1"},
+			"options.extauth options.jwtProvidersStaged options.rbac"},
+		{"microgateway.airlock.com", "AccessControlPolicy", "accesscontrolpolicies", alpha, ""},
+		{"application-networking.k8s.aws", "IAMAuthPolicy", "iamauthpolicies", alpha, ""},
+	}
+)
