@@ -67,7 +67,7 @@ func (w *world) newAccount() *account {
 }
 
 // apiPath matches the namespace, resource and name of a request.
-var apiPath = regexp.MustCompile(`/v1(?:beta\d)?/(?:namespaces/([^/]+)/)?([^/]+)/?([^/]*)`)
+var apiPath = regexp.MustCompile(`/v1(?:alpha\d|beta\d)?/(?:namespaces/([^/]+)/)?([^/]+)/?([^/]*)`)
 
 func (a *account) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if m := apiPath.FindStringSubmatch(r.URL.Path); m == nil || !a.answer(w, r, m[1], m[2], m[3]) {

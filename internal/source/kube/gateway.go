@@ -79,7 +79,7 @@ type permitted[L runtime.Object] struct {
 	recheck  time.Duration
 	report   func(refused bool) // is called when that changes, before the list arrives; may be nil
 	absent   func() bool        // the API lacks the kind, so a refusal hides nothing; may be nil
-	doubts   int                // so many refusals count as errors, after which the reflector asks again
+	doubts   int                // how often List asks again before it believes a refusal
 
 	read, refused, reported bool
 }
@@ -95,7 +95,10 @@ func (p *permitted[L]) List(ctx context.Context, o metav1.ListOptions) (L, error
 	hides := p.absent == nil || !p.absent()
 	if hides && p.doubts > 0 {
 		p.doubts--
-		return all, err
+		if err := wake.Sleep(ctx, p.recheck/5); err != nil {
+			return all, err
+		}
+		return p.List(ctx, o)
 	}
 	p.refused = true
 	p.setReported(hides)

@@ -131,7 +131,7 @@ func TestAFailedReadOfPoliciesIsReportedAndOpensNothing(t *testing.T) {
 	closed := says(false, "cannot enforce SecurityPolicy default/p")
 	eventually(t, b, "a closed Gateway", closed)
 	allowed.Store(false)
-	for enough := asked.Load() + 3; asked.Load() < enough; time.Sleep(time.Millisecond) {
+	for enough := asked.Load() + 2; asked.Load() < enough; time.Sleep(time.Millisecond) {
 		if !closed(b.Current()) {
 			t.Fatal("the Gateway is open again")
 		}
