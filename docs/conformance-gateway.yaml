@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-26T17:49:06Z"
+date: "2026-12-28T15:49:36Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: minato
   project: minato
   url: https://example.com/minato
-  version: f7835593
+  version: 9ad3b34c
 kind: ConformanceReport
 mode: default
 profiles:
