@@ -5,6 +5,7 @@ package walkthrough
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -39,10 +40,11 @@ type guide struct {
 	s *source
 }
 
-// run runs a line of shell, and checks that its output has all these parts.
+// run runs a line of shell, and checks that its output has all these parts. Several spaces count as one: the
+// tutorials share a namespace, so the width of a column depends on the objects of the others.
 func (g guide) run(t *testing.T, line string, parts ...string) {
 	t.Helper()
-	wantText(t, g.s.shell(t, g.w, line), parts...)
+	wantText(t, regexp.MustCompile(" +").ReplaceAllString(g.s.shell(t, g.w, line), " "), parts...)
 }
 
 // until repeats a line of shell until its output is text.
@@ -69,7 +71,7 @@ resources:
 - wordpress.yaml
 EOF`)
 	g.run(t, "kubectl apply -k ./", "secret/mysql-pass-5m26tmdb5k created", "deployment.apps/wordpress created")
-	g.run(t, "kubectl get secrets", "mysql-pass-5m26tmdb5k   Opaque")
+	g.run(t, "kubectl get secrets", "mysql-pass-5m26tmdb5k Opaque")
 	site := "http://" + world.InURL(strings.TrimSpace(g.s.shell(t, g.w,
 		"kubectl wait --for=jsonpath={.status.loadBalancer.ingress} service wordpress --timeout=60s >&2 && "+
 			"kubectl get service wordpress -o jsonpath={.status.loadBalancer.ingress[0].ip}")))
@@ -78,7 +80,7 @@ EOF`)
 	g.run(t, "curl -sS '"+site+"/wp-admin/install.php?step=2' -d weblog_title=Harbour -d user_name=me "+
 		"-d admin_password=secret -d admin_password2=secret -d pw_weak=on -d admin_email=me@example.com", "Success!")
 	g.until(t, title, "<title>Harbour</title>\n")
-	g.run(t, "kubectl get pvc", "mysql-pv-claim   Bound", "wp-pv-claim      Bound")
+	g.run(t, "kubectl get pvc", "mysql-pv-claim Bound", "wp-pv-claim Bound")
 	g.run(t, "kubectl delete pod -l app=wordpress")
 	g.until(t, title, "<title>Harbour</title>\n")
 	g.run(t, "kubectl delete -k ./")
@@ -91,7 +93,7 @@ func persistentVolume(t *testing.T, g guide) {
 	g.run(t, "minato node exec node1 -- sh -c \"echo 'Hello from Kubernetes storage' > "+folder+"/index.html\"")
 	g.run(t, "sed s:FOLDER:"+folder+": volume.yaml | kubectl apply -f -")
 	g.run(t, "kubectl wait --for=condition=Ready pod/task-pv-pod --timeout=60s")
-	g.run(t, "kubectl get pv task-pv-volume", "RWO            Retain           Bound    default/task-pv-claim   manual")
+	g.run(t, "kubectl get pv task-pv-volume", "RWO Retain Bound default/task-pv-claim manual")
 	g.run(t, "minato node exec node1 -- curl -sS http://"+
 		world.InURL(g.s.shell(t, g.w, "kubectl get pod task-pv-pod -o jsonpath={.status.podIP}")),
 		"Hello from Kubernetes storage")

@@ -40,7 +40,7 @@ func statefulSetBasics(t *testing.T, g guide) {
 	watch.Expect(t, podTime, `(?s)web-2 +1/1 +Running.*web-3 +0/1 +Pending.*web-3 +1/1 +Running.*web-4 +1/1 +Running`)
 	g.run(t, `kubectl patch sts web -p '{"spec":{"replicas":3}}'`)
 	watch.Expect(t, podTime, `(?s)web-4 +1/1 +Terminating.*web-3 +1/1 +Terminating`)
-	g.run(t, "kubectl wait --for=delete pod/web-3 --timeout=60s; kubectl get pvc", "www-web-4   Bound")
+	g.run(t, "kubectl wait --for=delete pod/web-3 --timeout=60s; kubectl get pvc", "www-web-4 Bound")
 	statefulSetUpdates(t, g)
 
 	g.run(t, "kubectl delete statefulset web --cascade=orphan && kubectl delete pod web-0")
