@@ -62,17 +62,23 @@ func TestGatewayConformance(t *testing.T) {
 		}
 		c.pushAgent(t)
 		c.installChart(t, "--set=dns.serve=true,dns.clusterIP="+c.layout.dns())
-		c.Kubectl(t, "apply", "--filename=../../deploy/crds.yaml")
-		c.Kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
-		c.Kubectl(t, "apply", "--filename="+c.edit(t, readFile(t, "testdata/pool.yaml"),
-			"ADDRESS/32", within(c.layout.LAN, 0, 200)+"-"+within(c.layout.LAN, 0, 250)))
-		c.awaitPods(t, time.Time{})
-
-		t.Log("the CRDs come after minato has started")
-		c.Kubectl(t, "apply", "--server-side", "--kustomize="+moduleDir(t, gatewayAPI)+"/config/crd/experimental")
-		c.Outside.Eventually(t, c.kubectl("wait", "--for=condition=Accepted", "gatewayclass/minato")...)
+		c.offerGateways(t)
 		runGatewaySuite(t, c.Outside.NS, c.Kubeconfig("admin"), "")
 	})
+}
+
+// offerGateways gives the installed minato an address pool and the Gateway API.
+func (c *Cluster) offerGateways(t *testing.T) {
+	t.Helper()
+	c.Kubectl(t, "apply", "--filename=../../deploy/crds.yaml")
+	c.Kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
+	c.Kubectl(t, "apply", "--filename="+c.edit(t, readFile(t, "testdata/pool.yaml"),
+		"ADDRESS/32", within(c.layout.LAN, 0, 200)+"-"+within(c.layout.LAN, 0, 250)))
+	c.awaitPods(t, time.Time{})
+
+	t.Log("the CRDs come after minato has started")
+	c.Kubectl(t, "apply", "--server-side", "--kustomize="+moduleDir(t, gatewayAPI)+"/config/crd/experimental")
+	c.Outside.Eventually(t, c.kubectl("wait", "--for=condition=Accepted", "gatewayclass/minato")...)
 }
 
 // runGatewaySuite runs the suite from a network, with the features in the status of the class. It keeps the report of a
