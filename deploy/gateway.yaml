@@ -96,12 +96,17 @@ rules:
   - referencegrants.gateway.networking.k8s.io
   - agentgatewaypolicies.agentgateway.dev
   - iamauthpolicies.application-networking.k8s.aws
+  - oidcpolicies.extensions.kuadrant.io
   - securitypolicies.gateway.envoyproxy.io
   - clienttrafficpolicies.gateway.envoyproxy.io
   - trafficpolicies.gateway.kgateway.dev
+  - listenerpolicies.gateway.kgateway.dev
+  - snippetspolicies.gateway.nginx.org
   - routeoptions.gateway.solo.io
+  - virtualhostoptions.gateway.solo.io
   - authpolicies.kuadrant.io
   - accesscontrolpolicies.microgateway.airlock.com
+  - gcpauthzpolicies.networking.gke.io
   - gcpbackendpolicies.networking.gke.io
   - authorizationpolicies.security.istio.io
   - requestauthentications.security.istio.io
@@ -109,12 +114,14 @@ rules:
 # minato cannot enforce these policies, so it closes what they protect.
 - {apiGroups: [agentgateway.dev], resources: [agentgatewaypolicies], verbs: [list, watch]}
 - {apiGroups: [application-networking.k8s.aws], resources: [iamauthpolicies], verbs: [list, watch]}
+- {apiGroups: [extensions.kuadrant.io], resources: [oidcpolicies], verbs: [list, watch]}
 - {apiGroups: [gateway.envoyproxy.io], resources: [securitypolicies, clienttrafficpolicies], verbs: [list, watch]}
-- {apiGroups: [gateway.kgateway.dev], resources: [trafficpolicies], verbs: [list, watch]}
-- {apiGroups: [gateway.solo.io], resources: [routeoptions], verbs: [list, watch]}
+- {apiGroups: [gateway.kgateway.dev], resources: [trafficpolicies, listenerpolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.nginx.org], resources: [snippetspolicies], verbs: [list, watch]}
+- {apiGroups: [gateway.solo.io], resources: [routeoptions, virtualhostoptions], verbs: [list, watch]}
 - {apiGroups: [kuadrant.io], resources: [authpolicies], verbs: [list, watch]}
 - {apiGroups: [microgateway.airlock.com], resources: [accesscontrolpolicies], verbs: [list, watch]}
-- {apiGroups: [networking.gke.io], resources: [gcpbackendpolicies], verbs: [list, watch]}
+- {apiGroups: [networking.gke.io], resources: [gcpauthzpolicies, gcpbackendpolicies], verbs: [list, watch]}
 - {apiGroups: [security.istio.io], resources: [authorizationpolicies, requestauthentications], verbs: [list, watch]}
 - apiGroups: [""]
   resources: [namespaces] # listeners select them by their labels

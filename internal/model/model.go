@@ -206,6 +206,7 @@ type Service struct {
 	SessionAffinity       time.Duration // the ClientIP timeout; 0 means no affinity
 	SourceRanges          []netip.Prefix
 	HealthCheckNodePort   uint16
+	KongPlugins           bool // it has that annotation
 	PublishNotReady       bool
 	PreferSameNode        bool      // from trafficDistribution; orders the DNS answers of headless Services
 	PreferSameZone        bool      // the same

@@ -12,6 +12,9 @@ type VendorKind struct {
 // IstioGroup is the group of Istio's policies.
 const IstioGroup = "security.istio.io"
 
+// KongPlugins is the annotation by which Kong protects a Service.
+const KongPlugins = "konghq.com/plugins"
+
 // VendorKinds lists the policies that close what they protect. The proxies need the right to read them.
 func VendorKinds() []VendorKind { return slices.Clip(vendorKinds) }
 
@@ -23,6 +26,7 @@ var (
 		{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alpha, "tls.clientValidation"},
 		{"gateway.kgateway.dev", "TrafficPolicy", "trafficpolicies", alpha,
 			"acl apiKeyAuth basicAuth extAuth jwt jwtAuth oauth2 rbac"},
+		{"gateway.kgateway.dev", "ListenerPolicy", "listenerpolicies", alpha, "default.clientCertificateValidation"},
 		{"agentgateway.dev", "AgentgatewayPolicy", "agentgatewaypolicies", alpha,
 			"backend.extAuth backend.mcp.authentication backend.mcp.authorization frontend.networkAuthorization " +
 				"traffic.apiKeyAuthentication traffic.authorization traffic.basicAuthentication traffic.extAuth " +
@@ -30,10 +34,15 @@ var (
 		{IstioGroup, "AuthorizationPolicy", "authorizationpolicies", []string{"v1", "v1beta1"}, ""},
 		{IstioGroup, "RequestAuthentication", "requestauthentications", []string{"v1", "v1beta1"}, "jwtRules"},
 		{"kuadrant.io", "AuthPolicy", "authpolicies", []string{"v1", "v1beta3", "v1beta2"}, ""},
+		{"extensions.kuadrant.io", "OIDCPolicy", "oidcpolicies", alpha, ""},
+		{"networking.gke.io", "GCPAuthzPolicy", "gcpauthzpolicies", []string{"v1"}, ""},
 		{"networking.gke.io", "GCPBackendPolicy", "gcpbackendpolicies", []string{"v1"},
 			"default.iap.enabled default.securityPolicy"},
 		{"gateway.solo.io", "RouteOption", "routeoptions", []string{"v1"},
 			"options.extauth options.jwtProvidersStaged options.rbac"},
+		{"gateway.solo.io", "VirtualHostOption", "virtualhostoptions", []string{"v1"},
+			"options.extauth options.jwt options.jwtStaged options.rbac"},
+		{"gateway.nginx.org", "SnippetsPolicy", "snippetspolicies", alpha, "snippets"},
 		{"microgateway.airlock.com", "AccessControlPolicy", "accesscontrolpolicies", alpha, ""},
 		{"application-networking.k8s.aws", "IAMAuthPolicy", "iamauthpolicies", alpha, ""},
 	}

@@ -28,6 +28,9 @@ func TestTheFilterExternalAuth(t *testing.T) {
 		asked.Store(new(describe(r)))
 		status, _ := strconv.Atoi(cmp.Or(r.URL.RawQuery, "401"))
 		w.Header().Set("X-User", "ada")
+		if r.URL.Path == "/remove/a" {
+			w.Header().Set("X-Envoy-Auth-Headers-To-Remove", "authorization, cookie")
+		}
 		w.WriteHeader(status)
 		fmt.Fprint(w, "the page of the server")
 	}))
@@ -46,8 +49,10 @@ func TestTheFilterExternalAuth(t *testing.T) {
 			"200 " + usual + " Cookie=c X-User=ada X-Group=forged Content-Type=a/b text"},
 		{"a path and lists of headers",
 			auth("auth", "http: {path: /check/, allowedHeaders: [cookie], allowedResponseHeaders: [x-user, x-group]}"),
-			"/b/../a?200", "POST x/check/a?200 Authorization=key Cookie=c",
+			"/b/../a?200", "POST x/check//a?200 Authorization=key Cookie=c",
 			"200 " + usual + " Cookie=c X-User=ada Content-Type=a/b text"},
+		{"the server removes headers", auth("auth", "http: {path: /remove}"), "/a?200",
+			"POST x/remove/a?200 Authorization=key", "200 POST x/a?200 X-User=ada"},
 		{"headers change before", remove + plain, "/a?200", "POST x/a?200", "200 POST x/a?200 X-User=ada X-Group"},
 		{"headers change after", plain + remove, "/a?200", usual, "200 POST x/a?200 X-Group"},
 		{"the body", remove + auth("auth", "forwardBody: {maxSize: 4}"), "/a?200", "POST x/a?200 text",

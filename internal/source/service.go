@@ -37,6 +37,7 @@ func Service(o *corev1.Service) *ServiceObject {
 	if owner := metav1.GetControllerOfNoCopy(o); owner != nil && owner.Kind == model.KindGateway {
 		s.GatewayUID, s.GatewayAnnotations = string(owner.UID), o.Annotations
 	}
+	s.KongPlugins = strings.TrimSpace(o.Annotations[model.KongPlugins]) != ""
 	s.Type = serviceType(spec.Type)
 	s.Headless = spec.ClusterIP == corev1.ClusterIPNone
 	s.Selector = selector(spec.Selector)

@@ -263,7 +263,7 @@ func TestIngressPods(t *testing.T) {
 		"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes", "referencegrants", "backendtlspolicies",
 		"securitypolicies", "clienttrafficpolicies", "trafficpolicies", "agentgatewaypolicies", "authorizationpolicies",
 		"requestauthentications", "authpolicies", "gcpbackendpolicies", "routeoptions", "accesscontrolpolicies",
-		"iamauthpolicies")
+		"iamauthpolicies", "listenerpolicies", "oidcpolicies", "gcpauthzpolicies", "virtualhostoptions", "snippetspolicies")
 	old.awaitStatus("10249/metrics", http.StatusOK)
 
 	keepPosting := func(c *http.Client) func(context.Context) {

@@ -140,8 +140,15 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 		}
 	}
 	// A value of the client's would be a lie, in any spelling: see unforwarded.
+	removed := slices.Clip(names)
+	if e.Filter != nil {
+		for list := range x.authHeader.Values(headersToRemove) {
+			removed = append(removed, strings.Fields(strings.ReplaceAll(list, ",", " "))...)
+		}
+	}
 	x.out.Header = slices.DeleteFunc(x.out.Header, func(f message.Field) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return sameToBackends(name, f.Name) })
+		return !f.Is(passesHeader) &&
+			slices.ContainsFunc(removed, func(name string) bool { return sameToBackends(name, f.Name) })
 	})
 	for _, f := range x.authHeader {
 		for _, name := range names {
@@ -154,4 +161,8 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 }
 
 // aboutTheAnswer are headers that would change the meaning of the client's request.
-var aboutTheAnswer = message.NewNames("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader)
+var aboutTheAnswer = message.NewNames("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader,
+	headersToRemove)
+
+// headersToRemove is how a server that was written for Envoy keeps a password from the backend.
+const headersToRemove = "X-Envoy-Auth-Headers-To-Remove"

@@ -11,28 +11,18 @@ import (
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// Kong configures routes by annotations, where other implementations have filters and policies.
-const (
-	kongPrefix  = "konghq.com/"
-	kongPlugins = kongPrefix + "plugins"
-)
-
-// annotations reads those of a route. Plugins may ask for a login, so they fail every rule, as an ExtensionRef does.
+// annotations lists those of a route that have no effect. Kong has annotations where others have filters.
 func (r *ruleReader) annotations(all map[string]string) {
-	for key, value := range all {
-		switch {
-		case key == kongPlugins && strings.TrimSpace(value) != "" && all[serveAnyway] != "true":
-			r.refusal = problemf(v1.RouteReasonUnsupportedValue,
-				"minato does not have the plugins in the annotation %s, so nothing reaches the backends", key)
-		case strings.HasPrefix(key, kongPrefix):
+	for key := range all {
+		if strings.HasPrefix(key, "konghq.com/") {
 			r.ignored = append(r.ignored, "the annotation "+key)
 		}
 	}
 	slices.Sort(r.ignored)
 }
 
-// serveAnyway is the annotation by which an owner does without the protection that minato cannot give.
-const serveAnyway = "minato.io/serve-unprotected"
+// ServeAnyway is the annotation by which an owner does without the protection that minato cannot give.
+const ServeAnyway = "minato.io/serve-unprotected"
 
 // annotated has what the annotations of an object say about protection.
 type annotated struct {
@@ -46,7 +36,7 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 	own := u.GetAnnotations()
 	forService, _, _ := unstructured.NestedStringMap(u.Object, "spec", "infrastructure", "annotations")
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	a := annotated{anyway: own[serveAnyway] == "true", ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges]))}
+	a := annotated{anyway: own[ServeAnyway] == "true", ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges]))}
 	for _, all := range []map[string]string{own, forService} {
 		for key, value := range all {
 			if protects(key, value) {

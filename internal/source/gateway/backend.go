@@ -82,10 +82,7 @@ func (b *backends) port(backend *model.RouteBackend) (model.Port, *problem) {
 		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "%s has no %s port %d", to,
 			strings.ToUpper(protocol.String()), backend.Port)
 	}
-	p := protection{owner: b.spec}
-	if !b.foreign {
-		b.addNaming(&p, to)
-	}
+	p := b.protectionOf(svc)
 	return svc.Ports[i], p.closes(svc.Ports[i].Name)
 }
 

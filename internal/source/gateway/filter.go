@@ -63,8 +63,8 @@ func (r *ruleReader) filters(api []v1.HTTPRouteFilter, p *model.RoutePolicy,
 }
 
 // mayProtect reports whether a rule has a filter that may ask for a login.
-func (r *ruleReader) mayProtect(api []v1.HTTPRouteFilter) bool {
-	return r.refusal != nil || slices.ContainsFunc(api, func(f v1.HTTPRouteFilter) bool {
+func mayProtect(api []v1.HTTPRouteFilter) bool {
+	return slices.ContainsFunc(api, func(f v1.HTTPRouteFilter) bool {
 		return f.Type == v1.HTTPRouteFilterExtensionRef || f.Type == v1.HTTPRouteFilterExternalAuth
 	})
 }
@@ -169,10 +169,14 @@ func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *mo
 		r.unsupported("the filter ExternalAuth supports only the protocol HTTP, not %q", api.ExternalAuthProtocol)
 	}
 	http := ptr.Deref(api.HTTPAuthConfig, v1.HTTPAuthConfig{})
-	f := &model.AuthFilter{Prefix: strings.TrimSuffix("/"+strings.Trim(http.Path, "/"), "/"), Late: late,
+	if http.Path != "" && http.Path[0] != '/' {
+		http.Path = "/" + http.Path
+	}
+	// As in Envoy, a final slash stays. Authelia takes what follows it for the client's path.
+	f := &model.AuthFilter{Prefix: http.Path, Late: late,
 		Headers: append([]string{"Authorization"}, http.AllowedRequestHeaders...),
 		MaxBody: int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize)}
-	r.validPath(f.Prefix + "/")
+	r.validPath(cmp.Or(f.Prefix, "/"))
 	for _, name := range slices.Concat(f.Headers, http.AllowedResponseHeaders) {
 		if !validName(name) || strings.Contains(name, "*") {
 			r.unsupported("%q in the filter ExternalAuth is not the name of a header", name)

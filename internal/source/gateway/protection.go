@@ -40,6 +40,26 @@ func (j *join) protectionOf(s *spec) protection {
 	return p
 }
 
+// protectionOf finds the protection of a backend. The labels of Services are not kept, so a selector takes all.
+func (b *backends) protectionOf(svc *model.Service) protection {
+	p := protection{owner: b.spec}
+	if b.foreign {
+		return p
+	}
+	if svc.KongPlugins {
+		p.add("", "the annotation "+model.KongPlugins+" of Service "+svc.Name.String())
+	}
+	b.addNaming(&p, model.ObjectRef{Kind: KindService, ObjectName: svc.Name})
+	for _, v := range b.selecting(svc.Name.Namespace) {
+		for _, t := range v.vendor.targets {
+			if t.Name == "" && t.Kind == KindService && v.Ref.Namespace == svc.Name.Namespace {
+				p.add(t.SectionName, v.vendor.title)
+			}
+		}
+	}
+	return p
+}
+
 // addNaming adds the policies that name an object.
 func (j *join) addNaming(p *protection, ref model.ObjectRef) {
 	group := model.ObjectRef{Kind: protectorsOf + ref.Kind, ObjectName: ref.ObjectName}
@@ -99,7 +119,7 @@ func (p *protection) closes(section string) *problem {
 		return nil
 	}
 	return problemf(v1.RouteReasonUnsupportedValue, "it is closed, because minato cannot enforce %s; remove that, or "+
-		"give %s the annotation %s=true to do without it", strings.Join(titles, " and "), p.owner.Ref, serveAnyway)
+		"give %s the annotation %s=true to do without it", strings.Join(titles, " and "), p.owner.Ref, ServeAnyway)
 }
 
 // ignored lists what the owner does without.

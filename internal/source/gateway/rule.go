@@ -37,7 +37,6 @@ type ruleReader struct {
 	route     model.ObjectRef
 	index     int                 // of the present rule
 	regexSize int                 // of all expressions so far
-	refusal   *problem            // of all rules
 	failure   *problem            // the first one of the present rule
 	auth      *model.RouteBackend // of its filter ExternalAuth
 }
@@ -98,7 +97,7 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []model.RouteRule {
 	rules := make([]model.RouteRule, len(api))
 	for i := range api {
-		r.index, r.failure, r.auth = i, r.refusal, nil
+		r.index, r.failure, r.auth = i, nil, nil
 		if rules[i] = read(api[i]); r.failure == nil {
 			continue
 		}
@@ -126,7 +125,7 @@ func ruleProblem(index int, rule *model.RouteRule, failure *problem) *problem {
 func (r *ruleReader) addMatch(rule *model.RouteRule, m model.RouteMatch, ok bool, filters []v1.HTTPRouteFilter) {
 	switch {
 	case !ok && !widen(&m):
-	case ok || r.mayProtect(filters):
+	case ok || mayProtect(filters):
 		rule.Matches = append(rule.Matches, m)
 	case r.widened == nil:
 		r.widened = map[int][]model.RouteMatch{r.index: {m}}

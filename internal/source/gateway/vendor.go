@@ -72,12 +72,18 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	}
 	istio := k.Group == model.IstioGroup
 	if istio && len(p.targets) == 0 {
+		delete(api.Selector.MatchLabels, model.GatewayGroup+"/gateway-class-name") // the move to minato has changed it
 		p.targets = []vendorTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
 	}
+	for i, t := range p.targets {
+		if t.Kind == "XListenerSet" { // the earlier name of the kind
+			p.targets[i].Kind = model.KindListenerSet
+		}
+	}
+	logs := api.Action == "AUDIT" || u.GetAnnotations()["istio.io/dry-run"] == "true"
 	p.targets = slices.DeleteFunc(p.targets, func(t vendorTarget) bool {
 		// The mesh itself enforces a policy for a Service.
-		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || istio && (api.Action == "AUDIT" ||
-			t.Kind == KindService)
+		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || istio && (logs || t.Kind == KindService)
 	})
 	return p
 }
