@@ -101,6 +101,7 @@ type LoadBalancer struct {
 type Ingress struct {
 	route.Settings
 	Domain          string            // of the cluster
+	DNS             []netip.AddrPort  // for other names; empty: the servers of resolv.conf
 	CertificateFile string            // for names that have no other certificate, see proxy.DefaultCertificate
 	Shared          bool              // other programs listen in the namespace too, and may have ports 80 and 443
 	FrontPorts      route.Ports       // the proxy also listens there, for the Service in front of it; zero: it does not
@@ -302,7 +303,8 @@ func (n *Node) openIngress() error {
 	}
 	n.ingress, err = proxy.New(proxy.Config{Settings: i.Settings, Netns: n.netns, Sockets: n.cfg.Sockets,
 		Addrs: n.cfg.Node.Addrs, Shared: i.Shared, Front: i.FrontPorts, Default: certificate, Log: n.cfg.Log,
-		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, Pod: i.Pod, Spool: i.Spool, Budget: i.Budget})
+		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, DNS: i.DNS,
+		Pod: i.Pod, Spool: i.Spool, Budget: i.Budget})
 	if err != nil {
 		return err
 	}

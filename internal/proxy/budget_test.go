@@ -65,6 +65,21 @@ func TestTheStreamsOfOneClientLeaveRoomForOthers(t *testing.T) {
 	}
 }
 
+func TestAMirrorThatHangsLeavesHalfOfTheRoom(t *testing.T) {
+	w, _ := limited(t, 256, 1<<40) // 48 requests, of which 6 are for anybody
+	w.serve("slow", backend(t, func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
+	w.change(w.serve("x", saying(t, "ok")), func(i *model.Ingress) {
+		i.Policy.Mirrors = []model.Mirror{{Server: "http://slow.default.svc"}}
+	})
+	c := w.dialFrom(1)
+	for range 48 {
+		begins(t, "a request", askOver(c, "x"), "200")
+	}
+	if n := w.chain.Copies(); n == 0 || n > 6+42/2 {
+		t.Errorf("%d copies are on their way", n)
+	}
+}
+
 func TestIdleConnectionsToBackendsMakeRoom(t *testing.T) {
 	w, _ := limited(t, 64, 1<<40) // 14 connections to backends
 	var open atomic.Int32
@@ -74,12 +89,14 @@ func TestIdleConnectionsToBackendsMakeRoom(t *testing.T) {
 		w.serve(fmt.Sprint("x", n), streams(t, func(c net.Conn) {
 			open.Add(1)
 			defer open.Add(-1)
-			http.ReadRequest(bufio.NewReader(c))
-			io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
-			io.Copy(io.Discard, c)
+			for _, state := range []string{"new", "old"} {
+				http.ReadRequest(bufio.NewReader(c))
+				io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n"+state)
+			}
 		}))
-		begins(t, "a request", askOver(c, fmt.Sprint("x", n)), "200 ok")
+		begins(t, "a request", askOver(c, fmt.Sprint("x", n)), "200 new")
 	}
+	begins(t, "the connection to the first backend", askOver(c, "x0"), "200 new")
 	eventually(t, "the end of idle connections", func() bool { return open.Load() <= 14 })
 }
 

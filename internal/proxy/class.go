@@ -93,14 +93,13 @@ func (s *Server) own(class string, port uint16) netip.AddrPort {
 
 // leadsHere is for upstream.Names.
 func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
-	now, front, atNodes := s.newest.Load(), model.ClassService(class), s.own(class, at.Port()).Port() == at.Port()
+	now, front := s.newest.Load(), model.ClassService(class)
 	if pod := s.cfg.Pod; pod != nil {
-		front, atNodes = pod.Service, pod.RangesOf == pod.Service
-	}
-	for n := range now.Nodes() {
-		if atNodes && slices.Contains(n.Addrs, at.Addr()) {
+		if front = pod.Service; pod.RangesOf == front && runsAt(now, front, at.Addr()) { // by its host ports
 			return true
 		}
+	} else if s.own(class, at.Port()).Port() == at.Port() && s.Plan().AtNode(at.Addr()) {
+		return true
 	}
 	has := func(name model.ServiceName) bool {
 		svc := now.Service(name)
@@ -109,6 +108,18 @@ func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
 	return has(front) || slices.ContainsFunc(now.Controllers, func(c *model.Controller) bool {
 		return c.ServedAt(class) && has(c.Front())
 	})
+}
+
+// runsAt reports whether a Service has an endpoint on the node with an address.
+func runsAt(s *model.Snapshot, name model.ServiceName, node netip.Addr) bool {
+	if svc := s.Service(name); svc != nil {
+		for b := range svc.AllBackends() {
+			if n := s.NodeNamed(b.NodeName); n != nil && slices.Contains(n.Addrs, node) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // classSockets calls follow for the target ports that classes have in one of two plans.

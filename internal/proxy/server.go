@@ -49,12 +49,13 @@ import (
 // Config is what a Server needs. Netns, Addrs and Default are required.
 type Config struct {
 	route.Settings
-	Netns   netns.NS      // in which it listens, and from which it reaches backends
-	Sockets *handover.Set // of the process; nil: none are handed over
-	Addrs   []netip.Addr  // addresses to listen on; never a wildcard, so that other programs keep theirs
-	Ports   route.Ports   // zero: 80 and 443
-	Front   route.Ports   // it also listens there, for a Service in front of the proxies; zero: it does not
-	Domain  string        // of the cluster, for the names of Services in auth-url and mirror-target
+	Netns   netns.NS         // in which it listens, and from which it reaches backends
+	Sockets *handover.Set    // of the process; nil: none are handed over
+	Addrs   []netip.Addr     // addresses to listen on; never a wildcard, so that other programs keep theirs
+	Ports   route.Ports      // zero: 80 and 443
+	Front   route.Ports      // it also listens there, for a Service in front of the proxies; zero: it does not
+	Domain  string           // of the cluster, for the names of Services in auth-url and mirror-target
+	DNS     []netip.AddrPort // for names outside of the cluster; empty: those of resolv.conf
 	// other programs listen in the namespace too: where one has a port, the Server takes that of Front, or else a free one
 	Shared    bool
 	Default   *tls.Certificate  // for names that have no other
@@ -175,7 +176,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.Empty())}
 	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
 	dialer := &upstream.Dialer{Netns: cfg.Netns, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
-		Standard: cfg.Engine == route.EngineStandard, Budget: cfg.Budget}
+		Standard: cfg.Engine == route.EngineStandard, Budget: cfg.Budget, Lookup: upstream.LookupAt(cfg.DNS)}
 	dialer.Names = &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Addrs: cfg.Addrs, Plan: s.Plan, Own: s.own,
 		LeadsHere: s.leadsHere}
 	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,

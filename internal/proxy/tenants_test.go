@@ -131,6 +131,32 @@ func TestNoOtherNamespaceAnswersForAServerOfAuthentication(t *testing.T) {
 	}
 }
 
+func TestOnlyThisProxyAnswersForTheHostOfARequest(t *testing.T) {
+	l := startLab(t, map[string]string{"client.corp.test": labOutside})
+	all := serviceAt("auth", l.answer(labPod, 80, 401)) + serviceAt("web", l.answer(labOutside, 80, 200)) +
+		strings.Replace(ingressOf("login", "*.corp.test", "auth", 80), "path: /", "path: /oauth2", 1) +
+		ingressOf("shop", "*.corp.test", "web", 80, "auth-url: 'http://$host/oauth2/auth'")
+	begins(t, "while it listens", l.ask("client.corp.test", all), "401")
+	l.chain.Names.Own = func(string, uint16) netip.AddrPort { return netip.AddrPort{} }
+	begins(t, "while it closes", l.ask("client.corp.test", all, serviceAt("new")), "500")
+}
+
+func TestHostPortsLeadHereOnlyAtTheNodesOfTheIngressPods(t *testing.T) {
+	all := strings.Replace(serviceAt("front", labPod+":10080"), "endpoints: [{", "endpoints: [{nodeName: a, ", 1)
+	for name, addr := range map[string]string{"a": labNode, "b": labOutside} {
+		all += fmt.Sprintf("---\n{apiVersion: v1, kind: Node, metadata: {name: %s}, "+
+			"status: {addresses: [{type: InternalIP, address: %s}]}}\n", name, addr)
+	}
+	front := model.ServiceName{Namespace: "default", Name: "front"}
+	s := startSite(t, func(c *Config) { c.Pod = &Pod{Service: front, RangesOf: front} })
+	s.apply(all)
+	for addr, want := range map[string]bool{labNode: true, labOutside: false} {
+		if got := s.leadsHere("", netip.MustParseAddrPort(addr+":80")); got != want {
+			t.Errorf("%s: got %t", addr, got)
+		}
+	}
+}
+
 func TestAServerOfAuthenticationFollowsItsEndpoints(t *testing.T) {
 	l := startLab(t, nil)
 	welcoming, refusing := l.answer(labPod, 80, 200), l.answer(labPod, 81, 401)
@@ -143,7 +169,7 @@ func TestAServerOfAuthenticationFollowsItsEndpoints(t *testing.T) {
 func TestNoNameLeadsToAPortOfMinato(t *testing.T) {
 	l := startLab(t, map[string]string{"node.test": labNode, "nas.test": labOutside})
 	for addr, ports := range map[string][]uint16{labNode: {10249, 10256, 23800, 28001, 27017, 31000, 31001},
-		labOutside: {28001}, labPod: {28001, 10249}, labClusterIP: {80}} {
+		labOutside: {28001, 31001, 8080}, labPod: {28001, 10249, 8080}, labClusterIP: {80}} {
 		for _, port := range ports {
 			l.answer(addr, port, 200)
 		}
@@ -166,9 +192,12 @@ func TestNoNameLeadsToAPortOfMinato(t *testing.T) {
 		{"node.test", 23800, "", "50"}, {"node.test", 31000, "", "50"}, {labPod, 28001, "", "50"},
 		{"metrics.default.svc", 80, "", "50"}, {"192-0-2-3.front.default.svc", 28001, "", "50"},
 		{"front.default.svc", 80, private, "50"}, {labClusterIP, 80, private, "50"}, {labNode, 31001, private, "50"},
+		{labOutside, 31001, private, "50"}, {labOutside, 31001, "", "200"}, // the proxy knows no nodes
+		{labPod, 8080, "", "50"}, {labOutside, 8080, "", "200"},
 		{"front.default.svc", 80, "", "200"}, {"node.test", 27017, "", "200"}, {"nas.test", 28001, "", "200"},
 	} {
-		others := front(c.ranges) + serviceAt("metrics", labPod+":10249") + serviceAt("web", labOutside+":28001")
+		others := front(c.ranges) + serviceAt("metrics", labPod+":10249") + serviceAt("web", labOutside+":28001") +
+			within("kube-system", serviceAt("kube-dns", labPod+":53"))
 		begins(t, fmt.Sprint("ExternalName ", c),
 			l.ask("x", others, externalNameOf("name", c.name), ingressOf("i", "x", "name", c.port)), c.want)
 		begins(t, fmt.Sprint("auth-url ", c),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +24,24 @@ func (e External) String() string {
 		return fmt.Sprintf("[%s]:%d", e.Host, e.Port)
 	}
 	return fmt.Sprintf("%s:%d", e.Host, e.Port)
+}
+
+// ParseServer reads a URL without a path.
+func ParseServer(address string) (name External, upstream model.Upstream, err error) {
+	u, err := url.Parse(address)
+	if err != nil {
+		return name, upstream, err
+	}
+	host, number := strings.ToLower(u.Hostname()), cmp.Or(u.Port(), "80")
+	switch u.Scheme {
+	case "https":
+		upstream, number = model.Upstream{Protocol: model.HTTPS, ServerName: host}, cmp.Or(u.Port(), "443")
+	case "http":
+	default:
+		return name, upstream, fmt.Errorf("unsupported protocol %q", u.Scheme)
+	}
+	port, err := strconv.ParseUint(number, 10, 16)
+	return External{Host: host, Port: uint16(port)}, upstream, err
 }
 
 // planExternal lets a pool lead to the name of an ExternalName Service. As in ingress-nginx, the Service need not list

@@ -70,12 +70,20 @@ func targetPort(port uint16) bool {
 // the proxy itself has the address.
 func (p *Plan) Inner(at netip.AddrPort, own bool) bool {
 	a, port := at.Addr(), at.Port()
-	if statusPort(port) || p.inner.has(a, port) {
+	proxy := own || p.nodes[a] || p.inner.has(a, 0)
+	switch {
+	case statusPort(port) || p.inner.has(a, port):
 		return true
+	case p.inner.has(netip.Addr{}, port):
+		return proxy || len(p.nodes) == 0 // most Ingress pods read no Nodes, so any address may be that of a node
+	case port == 8080 || port == 8181: // the defaults of the plugins health and ready
+		return !p.nodes[a] && p.inner.has(a, model.DNSMetricsPort)
 	}
-	return (own || p.nodes[a] || p.inner.has(a, 0)) &&
-		(targetPort(port) || p.inner.has(netip.Addr{}, port) || model.IsStreamTarget(p.snapshot.Controllers, port))
+	return proxy && (targetPort(port) || model.IsStreamTarget(p.snapshot.Controllers, port))
 }
+
+// AtNode reports whether a node has an address.
+func (p *Plan) AtNode(a netip.Addr) bool { return p.nodes[a] }
 
 // refuseInner takes the name from a pool that leads to a port of minato.
 func (p *Pool) refuseInner() {

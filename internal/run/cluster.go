@@ -189,6 +189,7 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxy
 			IsNode: NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNode},
 		Ingress: &node.Ingress{Settings: u.cfg.Ingress, Shared: u.cfg.Host, OnChange: proxyChanged, Spool: u.spool,
 			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain,
+			DNS:    u.cfg.UpstreamDNS,
 			Budget: u.limits.Budget},
 	}
 	if n.Heartbeat != nil {

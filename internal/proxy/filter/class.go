@@ -58,7 +58,7 @@ func (x *exchange) withholds(name string) bool {
 // about a client certificate.
 func (x *exchange) aliasesTrusted(name string) bool {
 	alias := strings.ToLower(dashes.Replace(name))
-	same := func(other string) bool { return strings.EqualFold(dashes.Replace(other), alias) }
+	same := func(other string) bool { return sameToBackends(other, name) }
 	if a := x.policy.Access; a != nil && a.External != nil && slices.ContainsFunc(a.External.Headers, same) {
 		return true
 	}

@@ -70,7 +70,7 @@ func (x *exchange) aliasesOwn(name string) bool {
 	alias := dashes.Replace(name)
 	changes := func(p *model.RoutePolicy) bool {
 		return p != nil && slices.ContainsFunc(p.RequestHeaders, func(h model.Header) bool {
-			return !strings.EqualFold(h.Name, name) && strings.EqualFold(dashes.Replace(h.Name), alias)
+			return !strings.EqualFold(h.Name, name) && sameToBackends(h.Name, name)
 		})
 	}
 	return dropped.Has(alias) || replaced.Has(alias) || message.Framing(alias) || changes(x.policy) || changes(x.share)

@@ -29,7 +29,7 @@ func choosePool(x *exchange) bool {
 		if b != nil {
 			status = b.Status
 		}
-		return x.refuse(status, "The rule for this address has no valid backend.")
+		return x.refuse(status, "The rule for this address has no valid backend, or it is closed.")
 	}
 	if x.share = b.Policy; x.share != nil {
 		if x.preflight(x.share.CORS) || x.share.Redirect != nil && x.redirectAs(x.share.Redirect) {

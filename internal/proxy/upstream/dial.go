@@ -30,7 +30,7 @@ type Dialer struct {
 	Names    *Names            // finds the backends behind names
 	Standard bool              // HTTP/1.1 is spoken by net/http
 	Budget   *connlimit.Budget // counts the connections; may be nil
-	// Lookup asks DNS for the names outside of the cluster; nil: the resolver of the system does.
+	// Lookup asks DNS for the names outside of the cluster; see LookupAt.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 
 	cache lookupCache

@@ -135,20 +135,41 @@ func makeRoom[K comparable, V any](m *map[K]*V) (dropped *V) {
 	return nil
 }
 
+// LookupAt returns a Dialer.Lookup that asks some servers in turn, until one knows whether the name exists. Without
+// servers, it asks those of resolv.conf.
+func LookupAt(servers []netip.AddrPort) func(context.Context, string) ([]netip.Addr, error) {
+	return func(ctx context.Context, host string) (addrs []netip.Addr, err error) {
+		if len(servers) == 0 {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		}
+		for _, server := range servers {
+			resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, network, server.String())
+			}}
+			turn, cancel := context.WithTimeout(ctx, lookupTimeout/time.Duration(len(servers)))
+			addrs, err = resolver.LookupNetIP(turn, "ip", host)
+			if cancel(); answered(err) {
+				break
+			}
+		}
+		return addrs, err
+	}
+}
+
+// answered reports whether DNS has said if a name exists.
+func answered(err error) bool {
+	dns, ok := errors.AsType[*net.DNSError](err)
+	return err == nil || ok && dns.IsNotFound
+}
+
 // renew asks DNS. The last addresses stay while its servers fail, but not if the name is gone.
 func (d *Dialer) renew(host string, l *lookup) {
 	ctx, cancel := context.WithTimeout(d.Life, lookupTimeout)
 	defer cancel()
-	ask := d.Lookup
-	if ask == nil {
-		ask = func(ctx context.Context, host string) ([]netip.Addr, error) {
-			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-		}
-	}
-	addrs, err := ask(ctx, host)
+	addrs, err := d.Lookup(ctx, host)
 	d.cache.mu.Lock()
 	defer d.cache.mu.Unlock()
-	if dns, ok := errors.AsType[*net.DNSError](err); err == nil || len(l.addrs) == 0 || ok && dns.IsNotFound {
+	if answered(err) || len(l.addrs) == 0 {
 		l.addrs, l.err = distinct(addrs), err
 	}
 	close(l.running)

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miekg/dns"
+
 	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/route"
@@ -118,6 +120,30 @@ func TestAChangedAnswerDoesNotLeadToTheMachineItself(t *testing.T) {
 		before := o.served.Load()
 		if _, err := o.get(t); !errors.Is(err, errNoAddress) || o.served.Load() != before {
 			t.Errorf("%s was tried: %v", answer, err)
+		}
+	}
+}
+
+func TestTheGivenDNSServersAreAskedInTurn(t *testing.T) {
+	serve := func(code int) netip.AddrPort {
+		c, err := net.ListenPacket("udp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		go dns.ActivateAndServe(nil, c, dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+			m := new(dns.Msg).SetRcode(q, code)
+			if a, _ := dns.NewRR("nas.test. A 192.0.2.1"); code == dns.RcodeSuccess && q.Question[0].Qtype == dns.TypeA {
+				m.Answer = []dns.RR{a}
+			}
+			w.WriteMsg(m)
+		}))
+		return netip.MustParseAddrPort(c.LocalAddr().String())
+	}
+	for first, want := range map[int]int{dns.RcodeServerFailure: 1, dns.RcodeNameError: 0} {
+		got, err := LookupAt([]netip.AddrPort{serve(first), serve(dns.RcodeSuccess)})(t.Context(), "nas.test.")
+		if len(got) != want {
+			t.Errorf("after %s: got %v, %v", dns.RcodeToString[first], got, err)
 		}
 	}
 }

@@ -44,8 +44,11 @@ func (n *Names) resolve(ctx context.Context, t target, protocol model.Protocol) 
 	if t.Namespace != "" {
 		own = n.Own(t.Class, t.Port)
 	}
-	if own.IsValid() && (t.Requested || !l.Service && plan.At(t.Class).HasHost(t.Namespace, table.Hostname(t.Host))) {
+	switch ownHost := !l.Service && plan.At(t.Class).HasHost(t.Namespace, table.Hostname(t.Host)); {
+	case own.IsValid() && (t.Requested || ownHost):
 		return []backendKey{{Addr: own}}, nil
+	case t.Requested && !ownHost: // the proxy is closing, and a client must not name a server of its own
+		return nil, fmt.Errorf("connect to %s: %w", t.External, errNoAddress)
 	}
 	addrs, err := n.addresses(ctx, l)
 	if err != nil {

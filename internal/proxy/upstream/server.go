@@ -1,14 +1,8 @@
 package upstream
 
 import (
-	"cmp"
-	"fmt"
-	"net/url"
-	"strconv"
-	"strings"
 	"sync"
 
-	"minato/internal/model"
 	"minato/internal/route"
 )
 
@@ -37,7 +31,7 @@ func (n *Names) Pool(s Server) (*Pool, error) {
 	if p := pools.all[s]; p != nil {
 		return p, nil
 	}
-	name, upstream, err := parseServer(s.URL)
+	name, upstream, err := route.ParseServer(s.URL)
 	if err != nil {
 		return nil, err
 	}
@@ -48,23 +42,6 @@ func (n *Names) Pool(s Server) (*Pool, error) {
 	p.server, pools.all[s] = s, p
 	p.update(&route.Pool{External: name})
 	return p, nil
-}
-
-func parseServer(address string) (name route.External, upstream model.Upstream, err error) {
-	u, err := url.Parse(address)
-	if err != nil {
-		return name, upstream, err
-	}
-	host, number := strings.ToLower(u.Hostname()), cmp.Or(u.Port(), "80")
-	switch u.Scheme {
-	case "https":
-		upstream, number = model.Upstream{Protocol: model.HTTPS, ServerName: host}, cmp.Or(u.Port(), "443")
-	case "http":
-	default:
-		return name, upstream, fmt.Errorf("unsupported protocol %q", u.Scheme)
-	}
-	port, err := strconv.ParseUint(number, 10, 16)
-	return route.External{Host: host, Port: uint16(port)}, upstream, err
 }
 
 // Close ends the connections to all servers.

@@ -95,6 +95,9 @@ func (b *Budget) Take(h Holder, more int64) (c Claim, ok bool) {
 	return b.take(h, amount{1, usualMemory + more})
 }
 
+// Tight reports whether half of the Budget is held, so that optional work should be left out.
+func (b *Budget) Tight() bool { return b.tight.Load() }
+
 // TakeMemory claims only memory.
 func (b *Budget) TakeMemory(h Holder, size int64) (c Claim, ok bool) {
 	return b.take(h, amount{0, size})

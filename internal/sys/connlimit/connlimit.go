@@ -189,16 +189,6 @@ func (l *listener) Accept() (net.Conn, error) {
 		if t, ok := c.(*net.TCPConn); ok {
 			return &TCPConn{TCPConn: t, leave: leave, group: l.group, client: client}, nil
 		}
-		return &conn{c, leave}, nil
+		return OnClose(c.(Socket), leave), nil
 	}
-}
-
-type conn struct {
-	net.Conn
-	leave func()
-}
-
-func (c *conn) Close() error {
-	defer c.leave()
-	return c.Conn.Close()
 }
