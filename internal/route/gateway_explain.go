@@ -56,14 +56,20 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 			e.Others = append(e.Others, fmt.Sprintf("backend %s: its weight is 0", BackendName(b)))
 		}
 	}
-	if spec.Problem != "" {
-		e.Failure, e.Shares = spec.Problem, nil
-	} else if spec.Auth != nil && !p.poolOf(*spec.Auth, model.TCP).Ready() {
-		e.Failure, e.Shares = "the server of ExternalAuth, "+BackendName(*spec.Auth)+", has no ready endpoint", nil
+	if e.Failure = cmp.Or(spec.Problem, p.AuthFailure(spec)); e.Failure != "" {
+		e.Shares = nil
 	} else if len(e.Shares) == 0 {
 		e.Failure = "the rule has no backend with a weight"
 	}
 	return e
+}
+
+// AuthFailure says so if the server of a rule's ExternalAuth has no ready endpoint; empty otherwise.
+func (p *Plan) AuthFailure(r *model.RouteRule) string {
+	if r.Auth == nil || p.poolOf(*r.Auth, model.TCP).Ready() {
+		return ""
+	}
+	return "the server of ExternalAuth, " + BackendName(*r.Auth) + ", has no ready endpoint"
 }
 
 // chooseOldest takes the rule for a connection.

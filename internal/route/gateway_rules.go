@@ -78,6 +78,9 @@ func (p *Plan) forwardedRules(l *model.Listener) (all []GatewayRule) {
 		for _, rule := range r.Rules { // older versions of the API allow several
 			spec.Backends = append(spec.Backends, rule.Backends...)
 		}
+		if !slices.ContainsFunc(r.Rules, func(rule model.RouteRule) bool { return rule.Problem == "" }) {
+			spec.Problem = r.Rules[0].Problem
+		}
 		all = append(all, GatewayRule{Rule: &table.Rule{Source: r.Ref, Passthrough: true}, Spec: spec})
 	}
 	return all

@@ -21,6 +21,9 @@ func (c *checker) gatewayAPI(namespace string) {
 		if namespace == "" || r.Ref.Namespace == namespace {
 			c.report.Routes++
 			c.route(r)
+			if namespace != "" {
+				c.listenersElsewhere(r)
+			}
 		}
 	}
 	for p := range a.all.Policies.Values() {
@@ -117,6 +120,22 @@ func (c *checker) route(r *model.Route) {
 	}
 }
 
+// listenersElsewhere reports a Gateway of another namespace at which the route has only invalid listeners.
+func (c *checker) listenersElsewhere(r *model.Route) {
+	for i, p := range r.Parents {
+		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
+		if g == nil || g.Ref.Namespace == r.Ref.Namespace || !c.gateways().own(g) {
+			continue
+		}
+		all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
+			func(l *model.Listener) bool { return !route.AttachedTo(r, l.Ref) })
+		if len(all) > 0 && !slices.ContainsFunc(all, func(l *model.Listener) bool { return l.Valid }) {
+			why, advice := invalidListener(g, all[0])
+			c.found(Broken, r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]", i), why, advice...)
+		}
+	}
+}
+
 func (c *checker) parent(r *model.Route, p model.RouteParent, field string) {
 	a := c.conditions()
 	g, assumed := a.all.Gateway(p.Gateway), c.Assumed[p.Ref.ObjectRef]
@@ -145,6 +164,8 @@ func (c *checker) rule(r *model.Route, index int, own bool) {
 		found(Broken, field, fmt.Sprintf("rules[%d] cannot be applied: %s", index, rule.Problem))
 	case rule.Problem != "":
 		c.unchecked(fmt.Sprintf("rules[%d] of %s, which minato could not apply: %s", index, r.Ref, rule.Problem))
+	case rule.Auth != nil && !c.Planned && c.routes("").AuthFailure(&rule) != "":
+		found(Broken, field+".filters", c.routes("").AuthFailure(&rule))
 	case len(rule.Backends) == 0 && rule.Policy.Redirect == nil && len(c.Assumed[r.Ref].Unchecked) == 0:
 		found(Doubtful, field, fmt.Sprintf("rules[%d] has neither a backend nor a redirect", index))
 	}

@@ -31,6 +31,9 @@ func (c *checker) ingress(i *model.Ingress) {
 		c.found(Broken, "Ingress", i.Name, "metadata.annotations", "it asks for protection that minato cannot give, so "+
 			"its requests are refused", c.routes("").Problems(i.Name)...)
 	}
+	if why := c.authFailure(&i.Policy); why != "" && i.Served {
+		c.found(Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
+	}
 	for k, t := range i.TLS {
 		if !c.Foreign && i.Served && !i.Passthrough && t.Secret != "" && t.Certificate == nil {
 			c.found(Doubtful, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k),

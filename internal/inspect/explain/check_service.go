@@ -37,7 +37,8 @@ func (c *checker) found(severity Severity, kind string, name model.ObjectName, f
 
 func (c *checker) service(s *model.Service) {
 	if s.GatewayUID != "" { // its Gateway gets the other findings
-		if len(s.LoadBalancerAddrs) > 0 && !c.Planned {
+		closed := len(s.Shares) == 0 && len(slices.Collect(s.AllBackends())) == 0
+		if len(s.LoadBalancerAddrs) > 0 && !c.Planned && !closed {
 			c.loadBalancer(s)
 		}
 		return

@@ -245,7 +245,7 @@ func runScript(t *testing.T, script string, objects []byte) {
 func command(t *testing.T, w explain.World, args []string) string {
 	if args[0] == "--all" {
 		var b strings.Builder
-		r := explain.Check(w, "")
+		r := explain.Check(w, strings.TrimPrefix(strings.Join(args[1:], " "), "-n "))
 		_ = r.WriteText(&b) // a Builder takes everything
 		return fmt.Sprintf("%sexit %d\n", &b, r.ExitCode())
 	}

@@ -157,6 +157,9 @@ func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
 	t.r.end(Dropped, "spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there", s.Name,
 		join(ranges), from)
 	t.r.advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
+	if s.GatewayUID != "" {
+		t.r.advise("if its Gateway has the annotation load-balancer-source-ranges, add it there instead")
+	}
 	return false
 }
 

@@ -72,6 +72,10 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	}
 	byKernel := p.l != nil && !p.l.Protocol.Proxied() && p.api.own(g) && t.r.Addr.IsValid() && t.r.Kind != ""
 	p.way.proxied = !byKernel
+	if t.r.Verdict != Delivered && p.l != nil && !p.l.Valid && p.api.own(g) { // so its Service has no endpoints
+		t.r.Reason, t.r.Advice = invalidListener(g, p.l)
+		return
+	}
 	if t.r.Verdict != Delivered && !byKernel || !p.accepted() || !p.listens(port) || p.endDisplaced() {
 		return
 	}
@@ -204,7 +208,11 @@ func (p passage) answer(e route.GatewayExplanation, node string) {
 		r.Doubt = cmp.Or(r.Doubt, "minato could not apply that rule: "+e.Failure)
 	case e.Failure != "":
 		p.fail(500, e.Rule.Name()+": "+e.Failure)
-		r.advise("correct the rule in %s", e.Rule.Source)
+		if spec := e.Rule.Spec; spec.Problem == "" && p.routes(node).AuthFailure(spec) != "" {
+			r.advise("`minato explain %s.%s:%d` says why", spec.Auth.Service.Name, spec.Auth.Service.Namespace, spec.Auth.Port)
+		} else {
+			r.advise("correct the rule in %s", e.Rule.Source)
+		}
 	default:
 		p.divide(e, node)
 		for _, s := range e.Shares {
@@ -290,6 +298,9 @@ func (p passage) forwarded(e route.GatewayExplanation) {
 	if e.Rule == nil {
 		p.r.Reason, p.r.Advice = fmt.Sprintf("no route is attached to %s", p.l.Ref), nil
 		return
+	}
+	if e.Rule.Spec.Problem != "" {
+		p.r.Reason, p.r.Advice = e.Rule.Name()+": "+e.Failure, nil
 	}
 	for _, other := range e.Others {
 		p.r.notef("not used: %s", other)

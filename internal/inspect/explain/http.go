@@ -97,6 +97,11 @@ func (t *trace) followRequest() {
 		}
 		r.uncheckedf("whether %s answers, also with the header Host: %s", e.Pool.External, host)
 	}
+	if e.Pool != nil && !e.Redirect && w.authFailure(e.Rule.Policy) != "" {
+		q.Backends = nil
+		r.end(Refused, "the Ingress proxy answers: error 500 by %s: %s", e.Rule, w.authFailure(e.Rule.Policy))
+		return
+	}
 	r.end(verdict, "the Ingress proxy answers: %s", e.Outcome)
 	r.Advice = append(r.Advice, e.Advice...)
 	switch {
@@ -110,6 +115,20 @@ func (t *trace) followRequest() {
 	case service != nil:
 		diagnosis{w, service, nil, endpoints, r}.run()
 	}
+}
+
+// authFailure says so if every request needs a server of auth-url that the cluster lacks; empty otherwise.
+func (w *World) authFailure(p *model.RoutePolicy) string {
+	if w.Foreign || p.Access == nil || p.Access.External == nil || p.Access.Any {
+		return ""
+	}
+	e := p.Access.External
+	name, _, err := route.ParseServer(map[bool]string{false: "http://", true: "https://"}[e.HTTPS] + e.Host)
+	if l := w.routes("").Locate(name, model.TCP, w.Zone.Domain, false); err != nil || !l.Service ||
+		len(l.Addrs) > 0 || l.Outside.Host != "" {
+		return ""
+	}
+	return fmt.Sprintf("the server of auth-url has no ready endpoint; `minato explain %s` says why", name)
 }
 
 // choose adds the backends of a route. The proxy connects to them directly, not through the Service's address.

@@ -87,6 +87,9 @@ func TestGatewaysInManifests(t *testing.T) {
 			[]string{"SecurityPolicy default/auth: minato does not apply this policy to HTTPRoute shop", "protects is open"}},
 		{"a policy that closes", gateway("edge", "minato", plain) + shop + login, all,
 			[]string{"1 broken", "cannot enforce SecurityPolicy default/auth (oidc)"}},
+		{"a field with an unsigned number", gateway("edge", "minato", plain) + web + route("shop", "name: edge", toWeb+
+			", filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, http: {}, forwardBody: {maxSize: 10}, "+
+			"backendRef: {name: web, port: 80}}}]"), all, []string{"1 route: 0 broken"}},
 		{"its own controller enforces it", edge + shop + login, all, []string{"0 broken", "protects is closed"}},
 		{"the same with one target", edge + shop + document("a.example/v1", "Limit", "l",
 			"targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: edge}"), http,

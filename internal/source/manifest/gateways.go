@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -66,7 +67,11 @@ func (s *Set) readGatewayAPI(o *object) {
 
 // addGatewayAPI adds an object in the form in which the API returns custom resources. Its status is left out.
 func (s *Set) addGatewayAPI(o *object) error {
-	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o.typed)
+	var fields map[string]any
+	text, err := json.Marshal(o.typed) // the converter would make unsigned numbers, which JSON does not have
+	if err == nil {
+		err = json.Unmarshal(text, &fields)
+	}
 	if err != nil {
 		return fmt.Errorf("convert %s: %w", o.key, err)
 	}
@@ -93,7 +98,8 @@ func (s *Set) reportPolicy(o *object) {
 		u.SetNamespace(cmp.Or(o.namespace, s.namespace))
 		effect = "it has no effect"
 		if read, err := source.ReadGateway(u); err == nil && read.Protects() {
-			effect, s.Objects = "whatever it protects is closed", append(s.Objects, u)
+			effect = "whatever it protects is closed, or open with the annotation " + gateway.ServeAnyway
+			s.Objects = append(s.Objects, u)
 		}
 	}
 	type target struct {
