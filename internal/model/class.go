@@ -109,3 +109,6 @@ func (s *Snapshot) ClassBehind(n ServiceName) string {
 	}
 	return ""
 }
+
+// IngressController is spec.controller of minato's IngressClasses.
+const IngressController = "minato.io/ingress"

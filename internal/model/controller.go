@@ -46,8 +46,7 @@ type Controller struct {
 	Protecting []string // keys of the ConfigMap that keep requests out
 	Forwarding []string // keys by which a proxy in front says who the client is
 	Ignored    []string // keys that change nothing for requests: they tune nginx, or ingress-nginx does not know them
-	Problems   []string // keys and flags that do not work as they are written, worded for the administrator
-	Hints      []string // the Problems that change nothing for requests, or that ingress-nginx has too
+	Findings   Findings // keys and flags that do not work as they are written, worded for the administrator
 }
 
 // ControllerFlags are the flags of ingress-nginx that have an effect.

@@ -119,7 +119,7 @@ type RouteBackend struct {
 	Port    uint16
 	Weight  int
 	// Problem says why it cannot be used. Its share of requests then gets error 500, and that of connections is refused.
-	Problem  string
+	Problem  *Finding
 	Upstream Upstream     // from the port's appProtocol and BackendTLSPolicy, and the rule's timeouts
 	Policy   *RoutePolicy // its own filters, after those of the rule; nil: it has none
 }

@@ -23,11 +23,11 @@ type Ingress struct {
 	TLS     []IngressTLS
 	Policy  RoutePolicy // for all its paths
 	// HeaderMap is a ConfigMap with more headers for its responses; the zero value if there is none.
-	HeaderMap ObjectName
-	Addrs     []netip.Addr // status.loadBalancer.ingress
-	Hostnames []string     // the host names in it
-	Warnings  []string     // parts that package source could not use, worded for the user
-	Hints     []string     // the Warnings about parts that ingress-nginx does not use either
+	HeaderMap   ObjectName
+	Addrs       []netip.Addr // status.loadBalancer.ingress
+	Hostnames   []string     // the host names in it
+	Findings    Findings     // parts that package source could not use, worded for the user
+	TargetPorts bool         // a backend may name the targetPort of its Service, as in ingress-nginx
 	// Ignored has the annotations of ingress-nginx if the class has another controller. Only package inventory sets it.
 	Ignored []string
 
@@ -60,7 +60,7 @@ type WrittenIngress struct {
 	Annotations map[string]string
 	Rules       []IngressRule // without aliases
 	TLS         []IngressTLS  // the same
-	Warnings    []string      // about the spec
+	Findings    Findings      // about the spec
 }
 
 // IngressClass is a class of any controller.
@@ -317,7 +317,7 @@ func (i *Ingress) writeText(b *strings.Builder) {
 		}
 		b.WriteByte('\n')
 	}
-	for _, w := range i.Warnings {
+	for _, w := range i.Findings {
 		fmt.Fprintf(b, "  warning %s\n", w)
 	}
 }

@@ -215,7 +215,7 @@ type Service struct {
 	LoadBalancerAddrs     []netip.Addr // status.loadBalancer.ingress
 	LoadBalancerHosts     []string     // the host names in it
 	GatewayUID            string       // of the Gateway that owns it, see FrontOf; usually empty
-	Warnings              []string     // parts that package source could not use, worded for the user
+	Findings              Findings     // parts that package source could not use, worded for the user
 	// GatewayAnnotations are all its annotations, but only with GatewayUID: the leader keeps them as the Gateway says.
 	GatewayAnnotations map[string]string
 	// Silent has the nodes whose heartbeats have stopped and that have endpoints of the Service or of its shares, sorted.

@@ -221,7 +221,7 @@ type AddressRequest struct {
 	Sharing string            // Services with the same key may share an address
 	Last    bool              // take the last free address of a pool instead of the first
 	Problem string            // why the request is invalid; the Service then gets no address
-	Unread  []string          // warnings about annotations without effect; they count only if minato serves the Service
+	Unread  Findings          // about annotations without effect; they count only if minato serves the Service
 	Author  StatusAuthor
 }
 

@@ -118,7 +118,8 @@ func world() *Snapshot {
 		Selector: "app=web", InternalTrafficPolicy: Local, ExternalTrafficPolicy: Local, SessionAffinity: 3 * time.Hour,
 		SourceRanges: []netip.Prefix{netip.MustParsePrefix("192.0.0.0/8")}, HealthCheckNodePort: 30081, PublishNotReady: true,
 		PreferSameZone: true, LoadBalancer: AddressRequest{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}},
-		LoadBalancerAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Warnings: []string{"something could not be used"},
+		LoadBalancerAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		Findings:          ValueInvalid.Each("something could not be used"),
 	}
 	return Empty().With(func(e *Edit) {
 		e.SetNode(&Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}, Zone: "a", Ready: true,

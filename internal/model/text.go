@@ -59,7 +59,7 @@ func (s *Service) writeText(b *strings.Builder) {
 			fmt.Fprintf(b, "  backend %s slice=%s\n", &sl.Backends[i], sl.Name)
 		}
 	}
-	for _, w := range s.Warnings {
+	for _, w := range s.Findings {
 		fmt.Fprintf(b, "  warning %s\n", w)
 	}
 }

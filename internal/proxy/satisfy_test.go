@@ -24,8 +24,8 @@ func annotated(t *testing.T, annotations map[string]string) model.RoutePolicy {
 		all[annotation.Prefix+name] = value
 	}
 	s := annotation.Read("default", all)
-	if len(s.Closed)+len(s.Problems) > 0 {
-		t.Fatalf("%q: closed %q, problems %q", annotations, s.Closed, s.Problems)
+	if len(s.Closed)+len(s.Findings) > 0 {
+		t.Fatalf("%q: closed %q, problems %q", annotations, s.Closed, s.Findings)
 	}
 	return s.Policy
 }

@@ -161,14 +161,15 @@ func (p *Plan) Unreachable(class string) string {
 }
 
 // ClassProblems lists the settings of a class that do not work as they are written, for the administrator.
-func (p *Plan) ClassProblems(c *model.Controller) []string {
-	all := slices.Clone(c.Problems)
+func (p *Plan) ClassProblems(c *model.Controller) model.Findings {
+	all := c.Findings
 	if len(c.Ignored) > 0 {
-		all = append(all, "these keys of its ConfigMap have no effect: "+strings.Join(c.Ignored, ", "))
+		all.Add(model.SettingIgnored.Findingf("these keys of its ConfigMap have no effect: %s",
+			strings.Join(c.Ignored, ", ")))
 	}
 	if c.Placement == model.AtSharedAddress && p.controller() != c {
-		all = append(all, "its settings for connections and for unknown hosts have no effect while Ingresses of other "+
-			"classes are served at the same address")
+		all.Add(model.AddressShared.Findingf("its settings for connections and for unknown hosts have no effect while " +
+			"Ingresses of other classes are served at the same address"))
 	}
 	return all
 }

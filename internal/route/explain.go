@@ -109,8 +109,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	case e.Redirect:
 		e.Outcome = fmt.Sprintf("redirected (%d) to https://%s%s, there by %s", e.Rule.Controller.RedirectCode(), host,
 			policy.Proxying.AfterRedirect(path), e.Rule)
-	case e.Pool.Problem != "":
-		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.Rule), []string{e.Pool.Problem}
+	case e.Pool.Problem != nil:
+		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.Rule), []string{e.Pool.Problem.Text}
 	case e.Pool.External != External{}:
 		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Rule, e.Pool.External)
 	case len(e.Pool.Backends) == 0:

@@ -49,6 +49,7 @@ func ParseServer(address string) (name External, upstream model.Upstream, err er
 func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 	n, host := p.Name, strings.ToLower(svc.ExternalName)
 	number := n.Port
+	n.TargetPorts = false
 	if port := findPort(svc, n, protocol); port != nil {
 		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a name
 		number = cmp.Or(uint16(target), port.Port)
@@ -56,13 +57,13 @@ func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 	bare := strings.TrimSuffix(host, ".")
 	switch addr, err := netip.ParseAddr(bare); {
 	case n.NoExternalNames:
-		p.Problem = fmt.Sprintf("Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
+		p.fail(model.BackendInvalid, "Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
 			"name a Service with a selector", n.Service)
 	case bare == "" || bare == "localhost" || err == nil && !model.MayReach(addr):
-		p.Problem = fmt.Sprintf("Service %s is a name for %q, which only the node itself may reach; give it another "+
+		p.fail(model.BackendInvalid, "Service %s is a name for %q, which only the node itself may reach; give it another "+
 			"externalName", n.Service, svc.ExternalName)
 	case number == 0:
-		p.Problem = fmt.Sprintf("Service %s has no %s; name the port by its number", n.Service, portText(n))
+		p.fail(model.BackendInvalid, "Service %s has no %s; name the port by its number", n.Service, portText(n))
 	default:
 		p.leadTo(External{host, number}, protocol)
 	}
@@ -72,14 +73,6 @@ func (p *Pool) leadTo(e External, protocol model.Protocol) {
 	if p.External, p.Verdict = e, model.Forward; protocol == model.TCP && statusPort(e.Port) {
 		p.refuseInner()
 	}
-}
-
-// ExternalProblem says why an Ingress cannot use an ExternalName Service as a backend; empty if it can.
-func ExternalProblem(i *model.Ingress, b model.IngressBackend, svc *model.Service) string {
-	p := Pool{Name: table.PoolName{Service: svc.Name, Port: b.Port, PortName: b.PortName,
-		NoExternalNames: i.NoExternalNames}}
-	p.planExternal(svc, model.TCP)
-	return p.Problem
 }
 
 // Located says where a name leads.

@@ -34,7 +34,7 @@ func TestPoolsOfExternalNames(t *testing.T) {
 		svc := externalName("nas", c.target, web)
 		c.pool.Service = svc.Name
 		p := planPool(c.pool, model.Empty().With(func(e *model.Edit) { e.SetService(svc) }))
-		if p.Ready() == (p.Problem != "") || !strings.Contains(p.External.String()+p.Problem, c.want) {
+		if p.Ready() == (p.Problem != nil) || !strings.Contains(p.External.String()+p.Problem.OrZero().Text, c.want) {
 			t.Errorf("%s as %+v: %s %s", c.target, c.pool, p.External, p.Problem)
 		}
 	}

@@ -47,7 +47,7 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 	spec := e.Rule.Spec
 	for _, b := range spec.Backends {
 		share := Share{RouteBackend: b, Fraction: Fraction(spec, b)}
-		if b.Problem == "" {
+		if b.Problem == nil {
 			share.Pool = p.poolOf(b, l.Protocol.Transport())
 		}
 		if b.Weight > 0 {

@@ -189,8 +189,8 @@ func Filters(r *model.RouteRule) []string {
 		if m.Weight < m.Total {
 			text = fmt.Sprintf("mirror %s to %s", Percent(float64(m.Weight)/float64(m.Total)), BackendName(m.Backend))
 		}
-		if m.Backend.Problem != "" {
-			text += ", which gets nothing: " + m.Backend.Problem
+		if m.Backend.Problem != nil {
+			text += ", which gets nothing: " + m.Backend.Problem.Text
 		}
 		all = append(all, text)
 	}

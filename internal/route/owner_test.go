@@ -60,7 +60,7 @@ func TestBothSidesAreToldOfAHostThatIsTaken(t *testing.T) {
 	want = "this Ingress gets no requests for host x.example.com, which belongs to namespace default: Ingress default/a is " +
 		"the oldest one with rules for it; choose another host, or let namespaces share hosts with --share-hosts"
 	for _, i := range []*model.Ingress{theirs, more} {
-		if got := p.Problems(i.Name); len(got) != 1 || got[0] != want {
+		if got := p.Findings(i.Name).Texts(); len(got) != 1 || got[0] != want {
 			t.Errorf("%s is told %q", i.Name, got)
 		}
 	}
@@ -74,7 +74,7 @@ func TestClientCertificatesWithoutAHostNeedTheOldestNamespace(t *testing.T) {
 	younger := inNamespace("other", newIngress(t, "b", "(any) Prefix /b api"))
 	younger.Policy.TLS = &model.TLSPolicy{Clients: &model.ClientAuth{Mode: model.ClientRequired}}
 	p := New(snapshot(newIngress(t, "a", "(any) Prefix /a web"), younger))
-	told := strings.Join(p.Problems(younger.Name), "; ")
+	told := strings.Join(p.Findings(younger.Name).Texts(), "; ")
 	got := service(p, "x", "/a") + service(p, "x", "/b")
 	if got != "web503" || !strings.Contains(told, "other namespaces") {
 		t.Errorf("requests go to %s, and the owner is told %q", got, told)

@@ -98,7 +98,8 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 			continue
 		}
 		pool := planPool(name, s).withoutProxies(n.nodes)
-		if old := n.Pool(name); (!n.Empty() || len(n.classes) > 0) && (old == nil || old.Problem != pool.Problem) {
+		if old := n.Pool(name); (!n.Empty() || len(n.classes) > 0) &&
+			(old == nil || old.Problem.OrZero() != pool.Problem.OrZero()) {
 			n.version++
 		}
 		n.pools = n.pools.Set(name, pool)

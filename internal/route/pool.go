@@ -18,12 +18,17 @@ type Pool struct {
 	Backends []*model.Backend // for new requests, by address
 	External External         // takes their place for a Service of type ExternalName
 	LeftOut  []model.LeftOut
-	Verdict  model.Verdict // of model.Select
-	Problem  string        // why there are no backends, if a change of pods cannot help
+	Verdict  model.Verdict  // of model.Select
+	Problem  *model.Finding // why there are no backends, if a change of pods cannot help
 }
 
 // Ready reports whether requests have somewhere to go.
 func (p *Pool) Ready() bool { return len(p.Backends) > 0 || p.External != External{} }
+
+// fail sets the Problem. Without the Service or its port, ingress-nginx answers with error 503 too.
+func (p *Pool) fail(code model.Code, format string, v ...any) {
+	p.Problem = new(code.Findingf(format, v...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid))
+}
 
 // planPool chooses the backends that the node's dataplane would use for the Service's ClusterIP, with its internal
 // traffic policy. A headless Service works too. With two IP families, the first one with backends counts, because both
@@ -39,10 +44,11 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		p.leadTo(External{n.Host, n.Port}, protocol)
 		return p
 	case n.Service.Name == "":
-		p.Problem = "requests get error 503, because only a Service can be a backend; name one"
+		p.fail(model.BackendInvalid, "requests get error 503, because only a Service can be a backend; name one")
 		return p
 	case svc == nil:
-		p.Problem = fmt.Sprintf("there is no Service %s, so requests for it get error 503; create it, or name another one",
+		p.fail(model.BackendMissing, "there is no Service %s, so requests for it get error 503; create it, or name "+
+			"another one",
 			n.Service)
 		return p
 	case svc.Type == model.TypeExternalName:
@@ -51,7 +57,7 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 	}
 	port := findPort(svc, n, protocol)
 	if port == nil {
-		p.Problem = fmt.Sprintf("Service %s has no %s %s; name one of its ports (%s)", n.Service,
+		p.fail(model.BackendPortMissing, "Service %s has no %s %s; name one of its ports (%s)", n.Service,
 			strings.ToUpper(protocol.String()), portText(n), portList(svc, protocol))
 		return p
 	}
@@ -108,7 +114,7 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 	}
 	if p.Backends = others; len(others) == 0 {
 		p.Verdict = model.Reject
-		p.Problem = fmt.Sprintf("requests for Service %s get error 503, because its endpoints are the Ingress proxies "+
+		p.fail(model.BackendInvalid, "requests for Service %s get error 503, because its endpoints are the Ingress proxies "+
 			"themselves; name the Service that the requests are for", p.Name.Service)
 	}
 	return p
@@ -117,7 +123,7 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 func findPort(svc *model.Service, n table.PoolName, protocol model.Protocol) *model.Port {
 	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool {
 		return p.Protocol == protocol && (n.PortName != "" && p.Name == n.PortName ||
-			n.PortName == "" && (p.Port == n.Port || n.Port == 0))
+			n.PortName == "" && (p.Port == n.Port || n.Port == 0) || n.TargetPorts && p.TargetPort == n.ServicePort())
 	})
 	if i < 0 {
 		return nil

@@ -2,41 +2,32 @@ package route
 
 import (
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 	"minato/internal/route/ingress"
 )
 
-// report returns what the compiler of its address has found out about an Ingress.
-func (p *Plan) report(n model.IngressName) ingress.Report {
+// Findings lists the mistakes in an Ingress, for its owner.
+func (p *Plan) Findings(n model.IngressName) model.Findings {
 	i := p.snapshot.Ingress(n)
 	if i == nil {
-		return ingress.Report{}
+		return nil
 	}
-	return p.At(i.OwnAddress).ingresses.Report(i)
-}
-
-// Problems lists the mistakes in an Ingress, for its owner.
-func (p *Plan) Problems(n model.IngressName) []string {
-	report := p.report(n)
-	all := report.Problems
+	report := p.At(i.OwnAddress).ingresses.Report(i)
+	all := report.Findings
 	for _, name := range report.Pools {
-		all = append(all, p.Pool(name).Problem)
+		if problem := p.Pool(name).Problem; problem != nil {
+			all = append(all, *problem)
+		}
 	}
-	all = slices.DeleteFunc(all, func(problem string) bool { return problem == "" })
-	slices.Sort(all)
+	slices.SortFunc(all, func(a, b model.Finding) int { return strings.Compare(a.Text, b.Text) })
 	return slices.Compact(all)
 }
 
-// Hints lists those Problems of an Ingress that it has with ingress-nginx too.
-func (p *Plan) Hints(n model.IngressName) []string {
-	return p.report(n).Hints
-}
-
-// Closes reports whether some requests for an Ingress are refused, because minato cannot give the protection that it
-// asks for.
-func (p *Plan) Closes(n model.IngressName) bool {
-	return p.report(n).Closed
+// BackendProblem says why an Ingress cannot use a backend; nil if it can. The Ingress need not be served.
+func BackendProblem(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Finding {
+	return planPool(ingress.PoolName(i, b, model.Upstream{}), s.On(new(model.Node))).Problem
 }
 
 // Version increases from one plan to the next if an Ingress or its problems may have changed, but not with the

@@ -48,8 +48,8 @@ func TestAnAnswerWithAnUnknownExpressionClosesWhatItMayMatch(t *testing.T) {
 		refusing.Regex = true
 		p := New(snapshot(newIngress(t, "a", "x Prefix / web"), refusing))
 		got := answer(t, p, "x/admin/x") + " " + answer(t, p, "x/admi") + " " + answer(t, p, "x/other")
-		if got != want || !p.Closes(refusing.Name) {
-			t.Errorf("%s: %s, want %s; closes %t", written, got, want, p.Closes(refusing.Name))
+		if got != want || !p.Findings(refusing.Name).Has(model.Closed) {
+			t.Errorf("%s: %s, want %s; closes %t", written, got, want, p.Findings(refusing.Name).Has(model.Closed))
 		}
 	}
 }
@@ -84,9 +84,9 @@ func TestAHiddenProtectedPathIsReported(t *testing.T) {
 		api := withPassword(newIngress(t, "b", "x Prefix "+c.protected+" api"))
 		p := New(snapshot(open, api))
 		for _, i := range []*model.Ingress{open, api} {
-			got := p.Problems(i.Name)
+			got := p.Findings(i.Name).Texts()
 			if strings.Contains(fmt.Sprint(got), "hides the protected path") != c.hidden ||
-				!slices.Equal(got, p.Hints(i.Name)) {
+				slices.ContainsFunc(p.Findings(i.Name), func(f model.Finding) bool { return !f.Shared }) {
 				t.Errorf("%+v: %s is told %q", c, i.Name, got)
 			}
 		}

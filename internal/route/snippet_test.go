@@ -18,7 +18,7 @@ func annotate(i *model.Ingress, pairs ...string) *model.Ingress {
 	}
 	s := nginx.Read(i.Name.Namespace, all)
 	i.Policy, i.Regex, i.Server.Snippet = s.Policy, s.Regex, s.Server
-	i.Protection, i.Warnings = model.Protection{Annotations: s.Closed, Hosts: s.ClosesHosts}, s.Problems
+	i.Protection, i.Findings = model.Protection{Annotations: s.Closed, Hosts: s.ClosesHosts}, s.Findings
 	return i
 }
 
@@ -72,8 +72,10 @@ func TestAnUnknownDirectiveClosesOnlyWhatItCouldProtect(t *testing.T) {
 		a := annotate(newIngress(t, "a", "x Prefix / a"), c.annotation, c.snippet)
 		p := New(snapshot(a, newIngress(t, "b", "x Prefix /b b")))
 		got, told := outcomes(t, p, "/ /?a=1 /lua /b"), problems(p, "a")
-		if got != c.want || !strings.Contains(told, c.names) || p.Closes(a.Name) != strings.Contains(got, "503") {
-			t.Errorf("%.60s: %s, want %s; closes %t; told %q", c.snippet, got, c.want, p.Closes(a.Name), told)
+		if got != c.want || !strings.Contains(told, c.names) ||
+			p.Findings(a.Name).Has(model.Closed) != strings.Contains(got, "503") {
+			t.Errorf("%.60s: %s, want %s; closes %t; told %q", c.snippet, got, c.want, p.Findings(a.Name).Has(model.Closed),
+				told)
 		}
 	}
 }

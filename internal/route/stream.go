@@ -35,7 +35,7 @@ func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 			next.Pool = planPoolFor(table.PoolName{Service: stream.Service, Port: stream.ServicePort,
 				PortName: stream.PortName, NoExternalNames: class.Flags.NoExternalNames}, stream.Protocol, s)
 			if next.service == nil {
-				next.Pool.Problem = fmt.Sprintf("there is no Service %s; create it, or name another one", stream.Service)
+				next.Pool.fail(model.BackendMissing, "there is no Service %s; create it, or name another one", stream.Service)
 			}
 			all = append(all, &next)
 		}
@@ -63,7 +63,7 @@ func (s *Stream) String() string {
 func (p *Plan) writeStreams(b *strings.Builder) {
 	for _, s := range p.Streams(nil) {
 		fmt.Fprintf(b, "stream %s\n", s)
-		if s.Pool.writeBackends(b); s.Pool.Problem != "" {
+		if s.Pool.writeBackends(b); s.Pool.Problem != nil {
 			fmt.Fprintf(b, "  problem: %s\n", s.Pool.Problem)
 		}
 	}

@@ -29,7 +29,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 		fmt.Fprintf(&b, "problem %s\n", problem)
 	}
 	for i := range p.snapshot.Ingresses() {
-		for _, problem := range p.Problems(i.Name) {
+		for _, problem := range p.Findings(i.Name) {
 			fmt.Fprintf(&b, "problem %s: %s\n", i.Name, problem)
 		}
 	}

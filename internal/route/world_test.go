@@ -145,7 +145,7 @@ func text(p *Plan) string {
 }
 
 func problems(p *Plan, name string) string {
-	return strings.Join(p.Problems(model.IngressName{Namespace: "default", Name: name}), "; ")
+	return strings.Join(p.Findings(model.IngressName{Namespace: "default", Name: name}).Texts(), "; ")
 }
 
 func certificate(names ...string) *model.Certificate {

@@ -103,8 +103,8 @@ func TestAnnotationsThatKeepNobodyOut(t *testing.T) {
 		if i.Protection.Wanted() || i.Canary != nil {
 			t.Errorf("%s: %q keeps everybody out: %+v", c.key, c.value, i.Protection)
 		}
-		if told := strings.Contains(strings.Join(i.Warnings, "\n"), c.key); told == c.silent {
-			t.Errorf("%s: %q: warnings %q", c.key, c.value, i.Warnings)
+		if told := strings.Contains(strings.Join(i.Findings.Texts(), "\n"), c.key); told == c.silent {
+			t.Errorf("%s: %q: warnings %q", c.key, c.value, i.Findings)
 		}
 	}
 }

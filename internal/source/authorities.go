@@ -101,13 +101,10 @@ func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.
 	}
 	a, err := s.authorities()
 	if err == nil && a.Roots == nil {
-		addHint(i, fmt.Sprintf("no certificate is valid for Secret %s, because its ca.crt has no root CA; add it", name))
+		i.Findings.Add(model.SecretUnusable.Sharedf("no certificate is valid for Secret %s, because its ca.crt has no "+
+			"root CA; add it", name))
 	}
 	return a, s.Certificate, err
-}
-
-func addHint(i *model.Ingress, text string) {
-	i.Warnings, i.Hints = append(slices.Clip(i.Warnings), text), append(slices.Clip(i.Hints), text)
 }
 
 func closeForSecret(i *model.Ingress, annotation string, secret model.ObjectName, err error) {
@@ -135,14 +132,14 @@ func (w *world) joinBackendSecret(i *model.Ingress) {
 	case err == nil, onlyKey && !adopted && !b.Verify:
 	case onlyKey && adopted: // ingress-nginx then uses only the name
 		b = model.BackendTLS{Secret: b.Secret, Name: b.Name, SendName: b.SendName}
-		addHint(i, fmt.Sprintf("backends get no client certificate and are not verified, because Secret %s has no key "+
-			"ca.crt", b.Secret))
+		i.Findings.Add(model.SecretUnusable.Sharedf("backends get no client certificate and are not verified, because "+
+			"Secret %s has no key ca.crt", b.Secret))
 	case adopted || b.Verify:
 		closeForSecret(i, "proxy-ssl-secret", b.Secret, err)
 		i.Policy.TLS.Backends = nil
 		return
 	default:
-		i.Warnings = append(slices.Clip(i.Warnings), fmt.Sprintf("backends get no client certificate, because Secret %s "+
+		i.Findings.Add(model.SecretUnusable.Findingf("backends get no client certificate, because Secret %s "+
 			"cannot be used (%v)", b.Secret, err))
 		i.Policy.TLS.Backends = nil
 	}

@@ -55,7 +55,7 @@ func (d LoadBalancerDefaults) warnOfUnread(o *ServiceObject) *ServiceObject {
 		return o
 	}
 	warned := *o
-	warned.Warnings = slices.Concat(o.Warnings, o.LoadBalancer.Unread)
+	warned.Findings = slices.Concat(o.Findings, o.LoadBalancer.Unread)
 	return &warned
 }
 

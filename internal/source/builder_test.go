@@ -333,8 +333,8 @@ func TestRefusedExternalIPsAreNotServedAndSaidSo(t *testing.T) {
 		t.Namespaces.Replace(nil)
 	})
 	s := b.Current().Service(web("web"))
-	if len(s.Frontends) != 1 || s.Frontends[0].Kind != model.ClusterIP || len(s.Warnings) != 1 {
-		t.Errorf("frontends %v, warnings %q", s.Frontends, s.Warnings)
+	if len(s.Frontends) != 1 || s.Frontends[0].Kind != model.ClusterIP || len(s.Findings) != 1 {
+		t.Errorf("frontends %v, warnings %q", s.Frontends, s.Findings)
 	}
 	revision := b.Current().Revision
 	b.Update(func(t *source.Batch) { t.Services.Set(source.Service(newService("web", "10.96.0.1", "192.0.2.1"))) })

@@ -1,7 +1,6 @@
 package source
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -85,6 +84,7 @@ func (w *world) joinHeaders(i *model.Ingress) {
 	}
 	i.Policy.ResponseHeaders = slices.Concat(i.Policy.ResponseHeaders, headers)
 	if problem != "" {
-		i.Warnings = append(i.Warnings, fmt.Sprintf("responses lack headers of ConfigMap %s: %s", i.HeaderMap, problem))
+		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", i.HeaderMap, problem).
+			SharedIf(found.missing))
 	}
 }

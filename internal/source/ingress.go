@@ -18,12 +18,12 @@ import (
 )
 
 // IngressController is spec.controller of the IngressClasses whose Ingresses minato serves.
-const IngressController = "minato.io/ingress"
+const IngressController = model.IngressController
 
 // annotationClass names the class of an Ingress from before IngressClasses. Where it is there, it counts.
 const annotationClass = "kubernetes.io/ingress.class"
 
-// Ingress converts an API object. It is pure and never fails: what cannot be used is left out, and a Warning says so.
+// Ingress converts an API object. It is pure and never fails: what cannot be used is left out, and a Finding says so.
 // Served and the certificates are not known to the object alone and stay empty.
 func Ingress(o *networkingv1.Ingress) *model.Ingress {
 	var w warnings
@@ -53,7 +53,7 @@ func Ingress(o *networkingv1.Ingress) *model.Ingress {
 		}
 	}
 	out.Written = &model.WrittenIngress{Annotations: maps.Clone(o.Annotations), Rules: out.Rules, TLS: out.TLS,
-		Warnings: w.all()}
+		Findings: w.all()}
 	delete(out.Written.Annotations, corev1.LastAppliedConfigAnnotation)
 	annotations(out, nil, &w)
 	return out
@@ -65,9 +65,7 @@ func readAgain(i *model.Ingress, class *nginx.Global) {
 		return
 	}
 	var w warnings
-	for _, text := range i.Written.Warnings {
-		w.addf("%s", text)
-	}
+	w.add(i.Written.Findings...)
 	annotations(i, class, &w)
 }
 
@@ -109,7 +107,8 @@ func rule(r *networkingv1.IngressRule, w *warnings) model.IngressRule {
 
 func backend(b *networkingv1.IngressBackend, where string, w *warnings) model.IngressBackend {
 	if b.Service == nil {
-		w.addf("%s: its backend is not a Service: name a Service, because nothing else can be reached", where)
+		w.add(model.BackendInvalid.Findingf("%s: its backend is not a Service: name a Service, because "+
+			"nothing else can be reached", where))
 		return model.IngressBackend{}
 	}
 	out := model.IngressBackend{Service: b.Service.Name, PortName: b.Service.Port.Name}
@@ -133,10 +132,7 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 	out.Protection = model.Protection{Annotations: n.Closed, Hosts: n.ClosesHosts}
 	out.HeaderMap, out.Passthrough = n.HeaderMap, n.Passthrough
 	addAliases(out, n.Aliases, n.WWW)
-	for _, p := range n.Problems {
-		w.addf("%s", p)
-	}
-	out.Hints = n.Hints
+	w.add(n.Findings...)
 	out.Server, out.Overrides = serverSettings(all), overrides(all)
 	out.Server.Snippet = n.Server
 	n.Read[enableGlobalAuth] = out.Overrides.NoGlobalAuth
@@ -151,15 +147,14 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 		}
 	}
 	if len(unsupported) > 0 {
-		w.addf("annotations without effect, because minato does not support them: %s", shortened(unsupported))
+		w.add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
+			shortened(unsupported)))
 	}
 	if slices.Sort(useless); len(useless) > 0 {
-		hint := "annotations without effect, as in ingress-nginx: " + shortened(useless)
-		w.addf("%s", hint)
-		out.Hints = append(out.Hints, hint)
+		w.add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", shortened(useless)))
 	}
 	out.Protection.Annotations = fewReasons(out.Protection.Annotations)
-	out.Warnings = w.all()
+	out.Findings = w.all()
 }
 
 const enableGlobalAuth = nginx.Prefix + "enable-global-auth"

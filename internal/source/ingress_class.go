@@ -30,7 +30,7 @@ func (w *world) settingsOf(class string, configMap *nginx.Global) *nginx.Global 
 	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !w.Policy.AdoptAll {
 		s := w.secret(name)
 		if g.DefaultCertificate = s.Certificate; s.Certificate == nil {
-			g.Problems = append(g.Problems, unusableDefault(s))
+			g.Findings.Add(model.SecretUnusable.Sharedf("%s", unusableDefault(s)))
 		}
 	}
 	w.Policy.placeController(&g.Controller)

@@ -158,7 +158,7 @@ func TestASettingOfAClassWorksOrIsReported(t *testing.T) {
 		{adoption{flags: "--default-ssl-certificate=tls/all"}, "Secret tls/all", ""},
 	} {
 		class := c.build(t).Current().Controller("nginx")
-		problems := class.Problems
+		problems := class.Findings.Texts()
 		if got := fmt.Sprint(problems); !strings.Contains(got, c.problem) || (c.problem == "") != (len(problems) == 0) {
 			t.Errorf("%+v has the problems %s, want %q", c.adoption, got, c.problem)
 		}
@@ -201,8 +201,8 @@ func TestAClassFollowsOnlyTheConfigMapsThatItNames(t *testing.T) {
 
 func TestACanaryWeightAboveTheTotalIsAllRequests(t *testing.T) {
 	n := annotations.Read("shop", keys{nginx + "canary": "true", nginx + "canary-weight": "150"})
-	if n.Canary.Weight != n.Canary.Total || len(n.Problems) > 0 {
-		t.Errorf("%v, with the problems %v", n.Canary, n.Problems)
+	if n.Canary.Weight != n.Canary.Total || len(n.Findings) > 0 {
+		t.Errorf("%v, with the problems %v", n.Canary, n.Findings)
 	}
 }
 

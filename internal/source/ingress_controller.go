@@ -162,8 +162,9 @@ func (w *world) joinController(i *model.Ingress) {
 		c = w.controllerOfBoth(i.Class, i.OtherClass)
 	}
 	readAgain(i, c.settings)
+	i.TargetPorts = !w.Policy.AdoptAll || c.settings != nil && !c.settings.Foreign
 	if c.warning != "" {
-		i.Warnings = append(slices.Clip(i.Warnings), c.warning)
+		i.Findings.Add(model.ConfigMapUnusable.Findingf("%s", c.warning))
 	}
 	if c.unknown != "" {
 		i.Protection.Controller = []string{c.unknown}
@@ -187,8 +188,8 @@ func (w *world) joinController(i *model.Ingress) {
 	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
 	if a, e := i.Policy.Access, i.Controller.Edge; a != nil && len(a.Allow)+len(a.Deny) > 0 && e.RealIP &&
 		slices.ContainsFunc(e.Trusted, everybody) {
-		addHint(i, fmt.Sprintf("as in ingress-nginx, any client can pass its lists of addresses with the header %s; set "+
-			"proxy-real-ip-cidr to the addresses of the proxies in front", e.ForHeader))
+		i.Findings.Add(model.ProtectionWeak.Sharedf("as in ingress-nginx, any client can pass its lists of addresses with "+
+			"the header %s; set proxy-real-ip-cidr to the addresses of the proxies in front", e.ForHeader))
 	}
 }
 

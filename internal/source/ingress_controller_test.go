@@ -193,7 +193,7 @@ func TestIngressesFollowTheConfigMapOfIngressNginx(t *testing.T) {
 		t.Errorf("with a new ConfigMap: %q", got)
 	}
 	got := listMaps(b)
-	warnings := fmt.Sprint(b.Current().Ingress(site).Warnings)
+	warnings := fmt.Sprint(b.Current().Ingress(site).Findings)
 	if got != protects || !strings.Contains(warnings, "is gone") {
 		t.Errorf("after its deletion: %q, warnings %s", got, warnings)
 	}
@@ -265,7 +265,7 @@ func TestListsOfAddressesThatAnyClientCanPassAreReported(t *testing.T) {
 	}{{takeover{annotations: list}, true}, {takeover{annotations: list, trusts: true}, false}, {takeover{}, false}} {
 		b := c.start()
 		listMaps(b, controllerMap(standardMap, "", keys{"use-forwarded-headers": "true"}))
-		if got := fmt.Sprint(b.Current().Ingress(site).Warnings); strings.Contains(got, "proxy-real-ip-cidr") != c.want {
+		if got := fmt.Sprint(b.Current().Ingress(site).Findings); strings.Contains(got, "proxy-real-ip-cidr") != c.want {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

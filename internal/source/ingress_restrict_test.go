@@ -29,8 +29,8 @@ func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
 	} {
 		i := c.build(t).Current().Ingress(site)
 		closed := i.Protection.Wanted() || len(i.Server.Snippet.ClosedParts()) > 0
-		if closed != c.closed || len(i.Warnings) > 0 != c.reported {
-			t.Errorf("%+v: closed: %t, warnings: %q", c, closed, i.Warnings)
+		if closed != c.closed || len(i.Findings) > 0 != c.reported {
+			t.Errorf("%+v: closed: %t, warnings: %q", c, closed, i.Findings)
 		}
 	}
 }

@@ -114,7 +114,7 @@ func TestPassthroughNeedsItsFlag(t *testing.T) {
 			t.Ingresses.Replace([]*model.Ingress{i})
 		})
 		got := b.Current().Ingress(site)
-		told := strings.Join(got.Warnings, "; ")
+		told := strings.Join(got.Findings.Texts(), "; ")
 		if got.Passthrough != allowed || strings.Contains(told, "without the flag --ssl-passthrough") == allowed {
 			t.Errorf("flag %t: passthrough %t, warnings %s", allowed, got.Passthrough, told)
 		}
@@ -131,7 +131,7 @@ func TestCertificatesInSecretsOfAnyType(t *testing.T) {
 		o.Type = kind
 		b := withIngresses(nil, newIngress("site", "one"))
 		b.Update(func(b *source.Batch) { b.NamedSecrets.Set(source.NamedSecret(o)) })
-		if i := b.Current().Ingress(site); i.TLS[0].Certificate == nil || len(i.Warnings) > 0 {
+		if i := b.Current().Ingress(site); i.TLS[0].Certificate == nil || len(i.Findings) > 0 {
 			t.Errorf("type %q: %+v", kind, i)
 		}
 	}
@@ -164,7 +164,7 @@ func TestTheDefaultCertificateIsFollowed(t *testing.T) {
 			want = []string{"Secret default/wildcard, which --default-ssl-certificate names, cannot be used (there is no such " +
 				"Secret), so clients get a certificate that they do not trust"}
 		}
-		if !slices.Equal(s.Ingress(site).Warnings, want) || s.DefaultCertificateProblem != strings.Join(want, "") ||
+		if !slices.Equal(s.Ingress(site).Findings.Texts(), want) || s.DefaultCertificateProblem != strings.Join(want, "") ||
 			exists != (s.DefaultCertificate != nil) {
 			t.Errorf("the Secret exists: %t\n%s", exists, text(s))
 		}
@@ -207,7 +207,7 @@ func TestAChangedSecretChangesOnlyItsIngresses(t *testing.T) {
 		t.Error("the Ingress still has the old certificate")
 	}
 	b.Update(func(b *source.Batch) { b.Secrets.Delete(model.ObjectName{Namespace: "default", Name: "one"}) })
-	if i := b.Current().Ingress(site); i.TLS[0].Certificate != nil || len(i.Warnings) != 1 {
+	if i := b.Current().Ingress(site); i.TLS[0].Certificate != nil || len(i.Findings) != 1 {
 		t.Errorf("without its Secret: %+v", i)
 	}
 }

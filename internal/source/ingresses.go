@@ -2,7 +2,6 @@ package source
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 	"maps"
 	"slices"
@@ -134,16 +133,16 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	foreign := c == nil || !c.Served
 	out.Adopted = w.Policy.AdoptAll || w.Policy.TakesOver(out.Class) && foreign
 	if out.Served = out.Adopted || !foreign && w.Policy.serves(i.Class); !out.Served {
-		out.Warnings, out.Passthrough = w.Policy.unserved(i, c), false
+		out.Findings, out.Passthrough = w.Policy.unserved(i, c), false
 		return &out
 	}
-	out.TLS, out.Warnings, out.Hints = slices.Clone(i.TLS), slices.Clip(i.Warnings), slices.Clip(i.Hints)
+	out.TLS = slices.Clone(i.TLS)
 	if out.Adopted && foreign {
 		w.joinController(&out)
 		w.Policy.placeIngress(&out)
 	}
 	if why := leftOut(&out); why != "" {
-		out.Served, out.Passthrough, out.Warnings, out.Hints = false, false, []string{why}, []string{why}
+		out.Served, out.Passthrough, out.Findings = false, false, model.Findings{model.ClassUnserved.Sharedf("%s", why)}
 		return &out
 	}
 	out.NoExternalNames = w.Policy.NoExternalNames || out.Controller != nil && out.Controller.Flags.NoExternalNames
@@ -166,12 +165,12 @@ func (w *world) allowPassthrough(i *model.Ingress) {
 	}
 	i.Passthrough = false
 	if w.Policy.AdoptAll { // nobody knows the flags with which minato would run
-		addHint(i, "annotation "+nginx.Prefix+"ssl-passthrough works with the flag --ssl-passthrough of minato "+
-			"(ingress-nginx: --enable-ssl-passthrough)")
+		i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.Prefix + "ssl-passthrough works with the flag " +
+			"--ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough)"))
 		return
 	}
-	i.Warnings = append(i.Warnings, "annotation "+nginx.Prefix+"ssl-passthrough has no effect without "+
-		"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy")
+	i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.Prefix + "ssl-passthrough has no effect without " +
+		"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy"))
 }
 
 // joinCertificates gives an Ingress the certificates of its Secrets.
@@ -186,7 +185,7 @@ func (w *world) joinCertificates(i *model.Ingress) {
 		}
 	}
 	if problem != "" && slices.ContainsFunc(i.TLS, unnamed) {
-		i.Warnings = append(i.Warnings, problem)
+		i.Findings.Add(model.SecretUnusable.Sharedf("%s", problem))
 	}
 	for k := range i.TLS {
 		t := &i.TLS[k]
@@ -198,15 +197,15 @@ func (w *world) joinCertificates(i *model.Ingress) {
 		t.Certificate, t.ByName = s.Certificate, w.Secrets.known[name] == nil
 		switch {
 		case s.Certificate != nil && hasDefault && len(t.Hosts) == 0 && !slices.ContainsFunc(i.Rules, namesHost):
-			addHint(i, fmt.Sprintf("the certificate of --default-ssl-certificate comes before Secret %s, because the rules "+
-				"have no host; give them one", t.Secret))
+			i.Findings.Add(model.CertificateUnused.Sharedf("the certificate of --default-ssl-certificate comes before Secret "+
+				"%s, because the rules have no host; give them one", t.Secret))
 		case s.Certificate != nil || i.Passthrough: // with passthrough, the backend has a certificate
 		case s.Problem == missingSecret:
-			i.Warnings = append(i.Warnings, fmt.Sprintf("there is no Secret %s, so the default certificate is used; create it "+
-				"with `kubectl -n %s create secret tls %[1]s --cert=FILE --key=FILE`", t.Secret, i.Name.Namespace))
+			i.Findings.Add(model.CertificateMissing.Sharedf("there is no Secret %s, so the default certificate is used; "+
+				"create it with `kubectl -n %s create secret tls %[1]s --cert=FILE --key=FILE`", t.Secret, i.Name.Namespace))
 		default:
-			i.Warnings = append(i.Warnings, fmt.Sprintf("Secret %s cannot be used (%s), so the default certificate is used; "+
-				"create the Secret again from a certificate and its key", t.Secret, s.Problem))
+			i.Findings.Add(model.CertificateMissing.Sharedf("Secret %s cannot be used (%s), so the default certificate is "+
+				"used; create the Secret again from a certificate and its key", t.Secret, s.Problem))
 		}
 	}
 }
@@ -237,18 +236,19 @@ const DefaultIngressClass = "minato"
 
 // unserved warns about an Ingress that no controller serves. Other problems of an Ingress with a foreign class are left
 // to the controller of that class. If each class has its own processes, those of the default class speak for all.
-func (p Policy) unserved(i *model.Ingress, c *ClassObject) []string {
+func (p Policy) unserved(i *model.Ingress, c *ClassObject) model.Findings {
 	switch class, own := i.Class, p.IngressClass == "" || p.IngressClass == i.Class; {
 	case !own && (p.IngressClass != DefaultIngressClass || len(i.Addrs)+len(i.Hostnames) > 0):
 		// With an address, its class is probably taken over by other pods.
 	case p.IngressClass == class && c != nil:
-		return []string{fmt.Sprintf("minato does not serve this Ingress, because class %q has the controller %s; "+
-			"start minato with --take-over-class %[1]s", class, c.controller)}
+		return model.Findings{model.ClassUnserved.Findingf("minato does not serve this Ingress, because class %q has the "+
+			"controller %s; start minato with --take-over-class %[1]s", class, c.controller)}
 	case class == "":
-		return []string{"no controller serves this Ingress, because it has no class; set spec.ingressClassName (`kubectl get ingressclass` lists the classes)"}
+		return model.Findings{model.ClassUnserved.Findingf("no controller serves this Ingress, because it has no class; " +
+			"set spec.ingressClassName (`kubectl get ingressclass` lists the classes)")}
 	case c == nil:
-		return []string{fmt.Sprintf("no controller serves this Ingress, because there is no class %q; set "+
-			"spec.ingressClassName to another one (`kubectl get ingressclass` lists them)", class)}
+		return model.Findings{model.ClassUnserved.Findingf("no controller serves this Ingress, because there is no class "+
+			"%q; set spec.ingressClassName to another one (`kubectl get ingressclass` lists them)", class)}
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package source
 
 import (
-	"fmt"
 	"net/netip"
 	"strings"
 
@@ -65,23 +64,22 @@ func unusable(a netip.Addr) string {
 
 // warnings collects messages about unusable parts of an object. After the first few it only counts them.
 type warnings struct {
-	list []string
+	list model.Findings
 	more int
 }
 
 const maxWarnings = 10
 
-func (w *warnings) addf(format string, v ...any) {
-	if len(w.list) < maxWarnings {
-		w.list = append(w.list, fmt.Sprintf(format, v...))
-	} else {
-		w.more++
-	}
+func (w *warnings) addf(format string, v ...any) { w.add(model.ValueInvalid.Findingf(format, v...)) }
+
+func (w *warnings) add(all ...model.Finding) {
+	n := min(len(all), maxWarnings-len(w.list))
+	w.list, w.more = append(w.list, all[:n]...), w.more+len(all)-n
 }
 
-func (w *warnings) all() []string {
+func (w *warnings) all() model.Findings {
 	if w.more > 0 {
-		return append(w.list, fmt.Sprintf("and %d more", w.more))
+		return append(w.list, model.ValueInvalid.Findingf("and %d more", w.more))
 	}
 	return w.list
 }

@@ -136,7 +136,7 @@ func (w *world) joinPasswords(i *model.Ingress) {
 			fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))
 	}
 	if found.warning != "" {
-		i.Warnings = append(slices.Clip(i.Warnings), fmt.Sprintf("Secret %s: %s", basic.Secret, found.warning))
+		i.Findings.Add(model.SecretUnusable.Findingf("Secret %s: %s", basic.Secret, found.warning))
 	}
 }
 

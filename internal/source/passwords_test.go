@@ -65,7 +65,8 @@ func TestPasswords(t *testing.T) {
 		if p.Match("ada", "secret") != c.open || i.Protection.Wanted() != c.closed {
 			t.Errorf("%s: ada may log in: %t, closed because of %q", name, p.Match("ada", "secret"), i.Protection.Annotations)
 		}
-		if got := strings.Join(i.Warnings, "; "); !strings.Contains(got, c.warning) || (got == "") != (c.warning == "") ||
+		if got := strings.Join(i.Findings.Texts(), "; "); !strings.Contains(got, c.warning) ||
+			(got == "") != (c.warning == "") ||
 			strings.Contains(got, "secret") {
 			t.Errorf("%s: the warning is %q, want %q and no password", name, got, c.warning)
 		}

@@ -27,11 +27,11 @@ func (p Policy) placeController(c *model.Controller) {
 		return
 	}
 	if p.IngressClass != "" && len(p.TakenOver()) > 1 {
-		c.Problems = append(c.Problems, "its hosts answer at the same address as those of the other classes of these "+
-			"pods; for an address of its own, "+p.adviseOwnAddress(c.Class))
+		c.Findings.Add(model.AddressShared.Sharedf("%s", "its hosts answer at the same address as those of the other "+
+			"classes of these pods; for an address of its own, "+p.adviseOwnAddress(c.Class)))
 	}
 	if p.missesProxyProtocol(c) {
-		c.Problems = append(c.Problems, p.noProxyProtocol(c.Class))
+		c.Findings.Add(model.SettingIgnored.Findingf("%s", p.noProxyProtocol(c.Class)))
 	}
 }
 

@@ -38,8 +38,8 @@ func (p Policy) restrict(o *ServiceObject) *ServiceObject {
 	}
 	restricted := *o
 	restricted.Frontends = slices.DeleteFunc(slices.Clone(o.Frontends), external)
-	restricted.Warnings = append(slices.Clip(o.Warnings),
-		"the externalIPs of this Service have no effect, because this cluster refuses them")
+	restricted.Findings.Add(model.SettingIgnored.Findingf("the externalIPs of this Service have no effect, because " +
+		"this cluster refuses them"))
 	return &restricted
 }
 

@@ -58,16 +58,18 @@ var foreignAnnotations = [][2]string{
 }
 
 // unreadAnnotations warns of the annotations that look like settings, but that MetalLB and kube-proxy ignore too.
-func unreadAnnotations(o *corev1.Service) []string {
+func unreadAnnotations(o *corev1.Service) model.Findings {
 	var w warnings
 	for _, a := range foreignAnnotations {
 		if value := strings.TrimSpace(o.Annotations[a[0]]); value != "" && value != annotation(o, a[1]) {
-			w.addf("minato does not read annotation %s; use %s%s", a[0], annotationPrefixes[0], a[1])
+			w.add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s", a[0],
+				annotationPrefixes[0], a[1]))
 		}
 	}
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
 	if o.Annotations[ranges] != "" && len(o.Spec.LoadBalancerSourceRanges) == 0 {
-		w.addf("minato keeps no client out because of annotation %s; use spec.loadBalancerSourceRanges", ranges)
+		w.add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
+			"spec.loadBalancerSourceRanges", ranges))
 	}
 	var unknown []string
 	for key := range o.Annotations {
@@ -78,8 +80,8 @@ func unreadAnnotations(o *corev1.Service) []string {
 		}
 	}
 	if len(unknown) > 0 {
-		w.addf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
-			strings.Join(knownAnnotations[:3], ", "))
+		w.add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
+			strings.Join(knownAnnotations[:3], ", ")))
 	}
 	return w.all()
 }

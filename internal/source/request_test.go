@@ -51,8 +51,8 @@ func TestWhatAServiceAsksOfLoadBalancers(t *testing.T) {
 			if d := cmp.Diff(tt.want, got.LoadBalancer, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 				t.Errorf("-want +got:\n%s", d)
 			}
-			if warned := len(got.Warnings) > 0; warned != (tt.want.Problem != "") {
-				t.Errorf("warnings: %q", got.Warnings)
+			if warned := len(got.Findings) > 0; warned != (tt.want.Problem != "") {
+				t.Errorf("warnings: %q", got.Findings)
 			}
 		})
 	}
@@ -91,7 +91,7 @@ func TestAnnotationsThatLookLikeSettingsButHaveNoEffectAreNamed(t *testing.T) {
 		warnings := func(class string) []string {
 			b := complete()
 			b.Update(func(b *source.Batch) { b.LoadBalancing.Class = class; b.Services.Set(source.Service(o)) })
-			return b.Current().Service(source.NameOf(o)).Warnings
+			return b.Current().Service(source.NameOf(o)).Findings.Texts()
 		}
 		if got := warnings(""); strings.Contains(strings.Join(got, "\n"), key) != named {
 			t.Errorf("%s: %q", key, got)

@@ -58,7 +58,7 @@ func Service(o *corev1.Service) *ServiceObject {
 	if s.Proxied = len(s.ClusterIPs) > 0 && !other; s.Proxied {
 		s.Frontends = frontends(s, balancers, externalIPs(s, spec.ExternalIPs, &w))
 	}
-	s.Warnings = w.all()
+	s.Findings = w.all()
 	return out
 }
 

@@ -140,7 +140,7 @@ func (w *world) withShares(r *record, svc *model.Service) *model.Service {
 			svc.Shares[p.Name] = shares
 		}
 	}
-	svc.Warnings = append(slices.Clip(svc.Warnings), warn.all()...)
+	svc.Findings.Add(warn.all()...)
 	return svc
 }
 

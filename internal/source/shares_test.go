@@ -96,8 +96,8 @@ func TestBadSharesAreReportedAndRefused(t *testing.T) {
 		b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, newSlice("web-1", "web", addrs...))) })
 		s := b.Current().Service(web("front"))
 		verdict := model.Select(s, s.Frontends[0], nil, model.Outside).Verdict
-		if len(s.Warnings) != 1 || !strings.Contains(s.Warnings[0], want) || verdict != model.Reject {
-			t.Errorf("want a warning with %q: got %q and the verdict %s", want, s.Warnings, verdict)
+		if len(s.Findings) != 1 || !strings.Contains(s.Findings[0].Text, want) || verdict != model.Reject {
+			t.Errorf("want a warning with %q: got %q and the verdict %s", want, s.Findings, verdict)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package source
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -18,8 +17,8 @@ type SliceObject struct {
 	Service  model.ServiceName
 	Slice    *model.BackendSlice
 	Headless bool // kept from proxies by its author; see keptFromProxies
-	Unusable bool // no Service gets it, for the reason in Warnings
-	Warnings []string
+	Unusable bool // no Service gets it, for the reason in Findings
+	Findings model.Findings
 }
 
 func (o *SliceObject) name() model.ObjectName {
@@ -28,7 +27,7 @@ func (o *SliceObject) name() model.ObjectName {
 
 func (o *SliceObject) equal(p *SliceObject) bool {
 	return o.Service == p.Service && o.Headless == p.Headless && o.Unusable == p.Unusable &&
-		slices.Equal(o.Warnings, p.Warnings) &&
+		slices.Equal(o.Findings, p.Findings) &&
 		o.Slice.IPv6 == p.Slice.IPv6 && o.Slice.ManagedBy == p.Slice.ManagedBy && o.Slice.Shares == p.Slice.Shares &&
 		slices.EqualFunc(o.Slice.Backends, p.Slice.Backends, sameBackend)
 }
@@ -52,8 +51,8 @@ func Slice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
 		Headless: keptFromProxies(o)}
 	if o.AddressType == discoveryv1.AddressTypeFQDN {
 		out.Unusable = true
-		out.Warnings = []string{fmt.Sprintf("EndpointSlice %s is not used: it holds names (addressType FQDN), and "+
-			"connections need addresses", o.Name)}
+		out.Findings = model.Findings{model.SliceUnused.Findingf("EndpointSlice %s is not used: it holds names "+
+			"(addressType FQDN), and connections need addresses", o.Name)}
 		return out, true
 	}
 	var w warnings
@@ -73,7 +72,7 @@ func Slice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
 			sl.Backends = append(sl.Backends, b)
 		}
 	}
-	out.Warnings = w.all()
+	out.Findings = w.all()
 	return out, true
 }
 

@@ -175,7 +175,7 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 // closedPaths returns an Ingress that gets the same requests as i, and refuses them all.
 func closedPaths(i *model.Ingress) *model.Ingress {
 	out := *i
-	out.Policy, out.HeaderMap, out.Warnings, out.Hints = model.RoutePolicy{}, model.ObjectName{}, nil, nil
+	out.Policy, out.HeaderMap, out.Findings = model.RoutePolicy{}, model.ObjectName{}, nil
 	out.Written = nil
 	out.Protection.Hosts = i.Protection.Hosts || i.Policy.TLS.ChecksClients()
 	out.Policy.Rewrite = i.Policy.Rewrite // it makes the paths regular expressions

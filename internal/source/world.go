@@ -191,17 +191,17 @@ func (r *record) service(frontends []model.Frontend) *model.Service {
 	svc.Frontends = frontends
 	svc.Slices = make([]*model.BackendSlice, 0, len(r.slices))
 	for _, s := range r.slices {
-		warnings := s.Warnings
+		warnings := s.Findings
 		switch {
 		case s.Unusable:
 		case s.Headless && svc.Proxied:
-			warnings = []string{"EndpointSlice " + s.Slice.Name +
-				" is not used: its label service.kubernetes.io/headless keeps it from proxies"}
+			warnings = model.Findings{model.SliceUnused.Findingf("EndpointSlice %s is not used: its label "+
+				"service.kubernetes.io/headless keeps it from proxies", s.Slice.Name)}
 		default:
 			svc.Slices = append(svc.Slices, s.Slice)
 		}
 		if len(warnings) > 0 {
-			svc.Warnings = append(slices.Clip(svc.Warnings), warnings...)
+			svc.Findings = append(slices.Clip(svc.Findings), warnings...)
 		}
 	}
 	return &svc

@@ -294,7 +294,7 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 func (w *IngressWriter) report(s *model.Snapshot, at map[string]location) (again time.Duration) {
 	lasts := map[ingressProblem]bool{}
 	for i := range s.Ingresses() {
-		all := slices.Clone(w.plan.Problems(i.Name))
+		all := w.plan.Findings(i.Name).Texts()
 		if common := at[i.OwnAddress].nowhere; common != "" && i.Served && published(i).empty() {
 			all = append(all, common)
 		}

@@ -152,7 +152,7 @@ func published(i *model.Ingress) (status ingressStatus) {
 func (w *IngressWriter) logClasses(s *model.Snapshot) {
 	now := map[classProblem]bool{}
 	for _, c := range s.Controllers {
-		for _, text := range w.plan.ClassProblems(c) {
+		for _, text := range w.plan.ClassProblems(c).Texts() {
 			p := classProblem{c.Class, text}
 			if now[p] = true; !w.classProblems[p] {
 				w.cfg.Log.Warn("a setting of ingress-nginx does not work as it is written", "class", c.Class, "error", text)

@@ -91,13 +91,13 @@ func (r *EventRecorder) read(s *model.Snapshot) {
 			r.removeIf(func(p serviceProblem) bool { return p.service == c.Name })
 			continue
 		}
-		if r.forNode || c.Old != nil && slices.Equal(c.Old.Warnings, c.New.Warnings) {
+		if r.forNode || c.Old != nil && slices.Equal(c.Old.Findings, c.New.Findings) {
 			continue
 		}
 		r.removeIf(func(p serviceProblem) bool {
-			return p.service == c.Name && p.reason == notAsWritten && !slices.Contains(c.New.Warnings, p.text)
+			return p.service == c.Name && p.reason == notAsWritten && !slices.Contains(c.New.Findings.Texts(), p.text)
 		})
-		for _, text := range c.New.Warnings {
+		for _, text := range c.New.Findings.Texts() {
 			r.add(serviceProblem{service: c.Name, reason: notAsWritten, text: text}, now)
 		}
 	}

@@ -171,7 +171,7 @@ func outcomeOf(r explain.Result, answered []string) string {
 		return "equal, allowed"
 	}
 	announces := func(text string) bool {
-		return slices.ContainsFunc(r.NotChecked, func(line string) bool { return strings.HasPrefix(line, text) })
+		return slices.ContainsFunc(r.NotChecked.Texts(), func(line string) bool { return strings.HasPrefix(line, text) })
 	}
 	if lacks(want, answered) && !announces("kube-router allows") ||
 		lacks(answered, want) && !announces("kube-router blocks") {

@@ -138,11 +138,11 @@ func told(t *testing.T, b *source.Builder, u upstream.Tracked) {
 // concernsProxies reports whether more has changed than what users are told of a Service. Upstream passes over slices
 // of names in silence.
 func concernsProxies(c model.ServiceChange) bool {
-	if c.Old == nil || c.New == nil || slices.Equal(c.Old.Warnings, c.New.Warnings) {
+	if c.Old == nil || c.New == nil || slices.Equal(c.Old.Findings, c.New.Findings) {
 		return true
 	}
 	before, after := *c.Old, *c.New
-	before.Warnings, after.Warnings = nil, nil
+	before.Findings, after.Findings = nil, nil
 	return !reflect.DeepEqual(before, after)
 }
 

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 	"minato/internal/text/plural"
 )
 
@@ -107,7 +108,7 @@ type Explainer func(to string) (explain.Result, error)
 func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) error {
 	j, err := observe(ctx, r, p)
 	if errors.Is(err, errNothingToTry) && r.Verdict != explain.Delivered { // the verdict says why
-		r.NotChecked = append(r.NotChecked, "the real connection: "+err.Error())
+		r.NotChecked.Add(model.Unchecked.Findingf("the real connection: %v", err))
 		return nil
 	} else if err != nil {
 		return Failed(r, err)
@@ -161,7 +162,8 @@ func observe(ctx context.Context, r *explain.Result, p Prober) (*judge, error) {
 // Failed records in r that the probe could not run, and returns the error for the user.
 func Failed(r *explain.Result, err error) error {
 	r.Probe = &explain.Probe{Error: err.Error()}
-	r.NotChecked = append(r.NotChecked, "the real connection: the probe could not run, so this answer is only calculated")
+	r.NotChecked.Add(model.Unchecked.Findingf("the real connection: the probe could not run, so this answer is only " +
+		"calculated"))
 	return fmt.Errorf("probe the connection: %w", err)
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 )
 
 // Lines of /proc/net/tcp and tcp6, cut after the state.
@@ -74,7 +75,7 @@ func (n *network) Sockets(_ context.Context, pod, _ string) (string, error) {
 func delivered(nodes ...string) explain.Result {
 	r := explain.Result{Asked: explain.Asked{Name: "web", Port: "80"},
 		Protocol: "tcp", Verdict: explain.Delivered, Service: "shop/web", Kind: "ClusterIP",
-		Node: "node1", Addr: netip.AddrPortFrom(clusterIP, 80), NotChecked: []string{"whether the pods listen"},
+		Node: "node1", Addr: netip.AddrPortFrom(clusterIP, 80), NotChecked: model.Unchecked.Each("whether the pods listen"),
 		From: explain.Origin{Kind: "pod", Name: "shop/cart", Node: "node1", Addr: netip.MustParseAddr("10.244.9.9")}}
 	for i, node := range nodes {
 		r.Backends = append(r.Backends, explain.Choice{Pod: fmt.Sprint("shop/web-", i), Node: node,
@@ -166,6 +167,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			network{resolves: netip.MustParseAddr("192.0.2.1"), address: timeout}, "dropped: a policy blocks it", nil},
 		{"DNS is not down", func(r *explain.Result) {
 			r.Verdict, r.Reason = explain.NoSuchName, "the cluster's DNS does not answer"
+			r.Lookup = &explain.Lookup{Outage: true}
 		}, network{name: NotFound, address: ok, backends: ok}, "no such name: the client's DNS does not know web", nil},
 		{"a sidecar accepts everything", blocked, network{address: ok, backends: ok, sidecar: "istio-proxy"},
 			"dropped: a policy blocks it", []string{"whether the pods listen", "sidecar istio-proxy"}},
@@ -201,7 +203,9 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			[]string{"not the cluster's DNS at 10.96.0.7", "clusterDNS"}},
 		{"the policy Local", func(r *explain.Result) { lan(r); r.Policy = "Local" }, network{address: timeout}, "dropped: ",
 			[]string{"--hostname-override"}},
-		{"other pods were meant", func(r *explain.Result) { r.Advice = []string{"no Service selects x", "a guess"} },
+		{"other pods were meant", func(r *explain.Result) {
+			r.Advice, r.OtherPods = []string{"no Service selects x", "a guess"}, []string{"no Service selects x"}
+		},
 			network{address: refused, backends: refused, sockets: atAll80}, "refused: ", []string{"selects x", "!a guess"}},
 		{"a bridge without netfilter", nil, network{address: outcomes(Connected, TimedOut), backends: ok},
 			"dropped: 10.96.0.7:80 times out 2 of 4 times, but its backends answer", []string{"br_netfilter"}},
@@ -217,7 +221,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			[]string{"the listener demands a client certificate, and the probe has none", "!port speaks"}},
 		{"the backend does not know the prefix", func(r *explain.Result) {
 			ingress(r)
-			r.NotChecked = []string{"whether the backend knows the path /"}
+			r.NotChecked = model.UncheckedPath.Each("whether the backend knows the path /")
 		}, network{address: ok, backends: ok, http: "HTTP/1.1 404 Not Found"}, "delivered: the probe got HTTP status 404",
 			[]string{"; but the backend gets the whole path", "rewrite-target"}},
 	} {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 	"minato/internal/text/plural"
 )
 
@@ -123,7 +124,7 @@ func (j *judge) onlyNeighboursFail(working []backend, failed int) bool {
 
 // statusDoubt says what an HTTP status of the backend may mean, and what to change; empty for a usual one.
 func (j *judge) statusDoubt() (doubt, advice string) {
-	prefixed := slices.ContainsFunc(j.r.NotChecked, func(text string) bool { return strings.Contains(text, "the path") })
+	prefixed := j.r.NotChecked.Has(model.UncheckedPath)
 	switch {
 	case j.r.HTTP == nil:
 	case j.seen.Status == 404 && prefixed && j.r.Gateway != nil:
@@ -276,8 +277,7 @@ func (j *judge) silence(broken []backend) finding {
 		return finding{reason: "backends on other nodes answer, so the pod network to " + node + " is probably broken",
 			advice: []string{"check that " + node + " is up", network}}
 	}
-	unread := slices.ContainsFunc(j.r.NotChecked, func(text string) bool { return strings.Contains(text, "polic") })
-	if j.r.NetworkPolicies == nil && !unread {
+	if j.r.NetworkPolicies == nil && !j.r.NotChecked.Has(model.UncheckedPolicy) {
 		return finding{reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
 			own, plural.Of(len(failing), "other node")), advice: []string{network + " (for VXLAN, UDP port 8472 or 4789)",
 			"a firewall may also block only this port, or the route of a VPN may cover the addresses of pods"}}

@@ -136,9 +136,7 @@ func (j *judge) conclude() {
 	case calculated == explain.Delivered || calculated == explain.NoSuchName || f.verdict == explain.NoSuchName ||
 		f.certain || j.misled():
 		// Sockets cannot show that the selector is meant for other pods.
-		kept := slices.DeleteFunc(slices.Clone(r.Advice),
-			func(text string) bool { return !strings.Contains(text, "no Service selects") })
-		r.Reason, r.Advice = f.reason, slices.Concat(kept, f.advice)
+		r.Reason, r.Advice = f.reason, slices.Concat(r.OtherPods, f.advice)
 	default: // some networks reject what others drop, for the same reason
 		r.Probe.CalculatedReason = ""
 	}
@@ -146,7 +144,7 @@ func (j *judge) conclude() {
 
 // refutesOutage reports whether DNS has answered, although the calculation says that it is down.
 func (j *judge) refutesOutage() bool {
-	return j.seen.Name == Observation{Outcome: NotFound} && strings.Contains(j.r.Reason, "DNS does not answer")
+	return j.seen.Name == Observation{Outcome: NotFound} && j.r.Lookup != nil && j.r.Lookup.Outage
 }
 
 // find returns the verdict of the observations alone.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 )
 
 // surprise returns the calculation for the address that the name really has, if that is another Service's.
@@ -32,7 +33,7 @@ func (j *judge) continueWith(next explain.Result) {
 			f := j.gatewayFailure(nil)
 			next.Verdict, next.Reason, next.Advice = f.verdict, f.reason, f.advice
 		} else if next.Verdict == explain.Delivered && last.Status == 0 {
-			next.NotChecked = append(next.NotChecked, "the HTTP status: the request got no answer")
+			next.NotChecked.Add(model.Unchecked.Findingf("the HTTP status: the request got no answer"))
 		}
 	}
 	next.Probe.Steps[0].Differs = true

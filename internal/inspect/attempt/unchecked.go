@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 	"minato/internal/text/plural"
 )
 
@@ -20,13 +21,12 @@ func (j *judge) updateUnchecked(f finding) {
 	unanswered := slices.ContainsFunc(seen.Backends, silent) || slices.ContainsFunc(seen.Tries, silent)
 	failed := f.verdict != "" && f.verdict != explain.Delivered
 	if failed || f.verdict != "" && !unanswered {
-		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(s string) bool {
-			return !strings.Contains(s, "mesh") && !strings.Contains(s, "no_proxy") &&
-				!(seen.Status == http.StatusNotFound && strings.Contains(s, "the path"))
+		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
+			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || seen.Status != http.StatusNotFound)
 		})
 	}
-	for i, text := range r.NotChecked {
-		r.NotChecked[i] = strings.TrimSuffix(text, explain.ProbeHint)
+	for i, open := range r.NotChecked {
+		r.NotChecked[i].Text = strings.TrimSuffix(open.Text, explain.ProbeHint)
 	}
 	var open []string
 	if unanswered {
@@ -60,5 +60,5 @@ func (j *judge) updateUnchecked(f finding) {
 			open = append(open, fmt.Sprintf("where pod %s listens: %v", b.Pod, b.unread))
 		}
 	}
-	r.NotChecked = append(r.NotChecked, open...)
+	r.NotChecked.Add(model.Unchecked.Each(open...)...)
 }

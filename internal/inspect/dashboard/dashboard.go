@@ -245,7 +245,7 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 	}
 	a := Answer{Verdict: string(result.Verdict), Text: text.String(), Service: result.Service,
 		BackendService: result.Service, Addrs: []string{}, Way: wayOf(result, s.Source.Current()), Advice: result.Advice,
-		NotChecked: result.NotChecked, Doubtful: result.Doubt != ""}
+		NotChecked: result.NotChecked.Texts(), Doubtful: result.Doubt != ""}
 	reached := result.Backends
 	if result.HTTP != nil {
 		a.BackendService, reached = result.HTTP.Service, slices.Concat(reached, result.HTTP.Backends)

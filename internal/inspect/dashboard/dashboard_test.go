@@ -71,7 +71,7 @@ func TestAServiceIsShownWithItsEndpointsOnceEach(t *testing.T) {
 		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}, Ready: true})
 		e.SetService(&model.Service{
 			Name: name("web"), Selector: "app=web", Ports: []model.Port{{Protocol: model.TCP, Port: 80}},
-			Warnings: []string{"an odd field"},
+			Findings: model.ValueInvalid.Each("an odd field"),
 			Frontends: []model.Frontend{{Addr: netip.MustParseAddrPort("10.96.0.7:80"), Protocol: model.TCP,
 				Kind: model.ClusterIP}},
 			Slices: []*model.BackendSlice{{Backends: []model.Backend{

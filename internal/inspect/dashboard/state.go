@@ -204,7 +204,7 @@ func (c Config) service(s *model.Service, lost []string) Service {
 	out := Service{Namespace: s.Name.Namespace, Name: s.Name.Name, Type: s.Type.String(), Selector: s.Selector,
 		ExternalName: s.ExternalName,
 		Ports:        []string{}, Frontends: []Frontend{}, Backends: []Backend{}, Own: c.Own[s.Name],
-		Problems: append(slices.Clone(s.Warnings), lost...)}
+		Problems: append(s.Findings.Texts(), lost...)}
 	if s.Headless {
 		out.Type = "headless"
 	}

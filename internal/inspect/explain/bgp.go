@@ -233,13 +233,13 @@ func (t *trace) wayToRouter(a netip.Addr, e Entry) {
 func (c *checker) routedBalancer(s *model.Service, a *announce.Announcement) {
 	why, advice := c.unadvertised(s, a.Addr, c.routing(a))
 	if why != "" {
-		c.found(severityOf(!c.reachesLAN(s, a)), "Service", s.Name, "spec.type", why, advice...)
+		c.found(model.AddressUnreachable, severityOf(!c.reachesLAN(s, a)), "Service", s.Name, "spec.type", why, advice...)
 	}
 	if !a.Layer2() {
 		return
 	}
 	if why, advice, certain := c.unreachable(s, a); certain {
-		c.found(Doubtful, "Service", s.Name, "spec.type", why, advice...)
+		c.found(model.AddressUnreachable, Doubtful, "Service", s.Name, "spec.type", why, advice...)
 	}
 }
 

@@ -18,18 +18,22 @@ type Severity string
 const (
 	Broken   Severity = "broken"   // connections fail
 	Doubtful Severity = "doubtful" // it looks like a mistake, but may work
+	Note     Severity = "note"     // a part of an object has no effect; it leaves the exit code alone
 )
 
 // Finding is one thing that is wrong with a Service, an Ingress, or an object of the Gateway API.
 type Finding struct {
-	Severity  Severity `json:"severity"`
-	Kind      string   `json:"kind"`
-	Namespace string   `json:"namespace"`
-	Name      string   `json:"name"`
-	Field     string   `json:"field,omitempty"`    // such as spec.ports[1].targetPort
-	Position  string   `json:"position,omitempty"` // FILE:LINE, for manifests
-	Reason    string   `json:"reason"`
-	Advice    []string `json:"advice,omitempty"`
+	Severity  Severity   `json:"severity"`
+	Code      model.Code `json:"code"`
+	Kind      string     `json:"kind"`
+	Namespace string     `json:"namespace"`
+	Name      string     `json:"name"`
+	Field     string     `json:"field,omitempty"`    // such as spec.ports[1].targetPort
+	Position  string     `json:"position,omitempty"` // FILE:LINE, for manifests
+	Reason    string     `json:"reason"`
+	Advice    []string   `json:"advice,omitempty"`
+
+	Cause model.ObjectRef `json:"-"` // such as the missing Service; may be zero
 }
 
 // Report is the answer of `minato explain --all`.
@@ -39,6 +43,7 @@ type Report struct {
 	Gateways   int       `json:"gateways,omitempty"`
 	Routes     int       `json:"routes,omitempty"`
 	Findings   []Finding `json:"findings"` // the worst first
+	Notes      []Finding `json:"notes,omitempty"`
 	NotChecked []string  `json:"notChecked,omitempty"`
 	Errors     []string  `json:"errors,omitempty"` // about objects that could not be read
 }
@@ -129,7 +134,7 @@ func (r Report) WriteText(w io.Writer) error {
 	p.line("checked", "%s%s: %d broken, %d doubtful", plural.Of(r.Services, "Service"), others, r.count(Broken),
 		r.count(Doubtful))
 	p.lines("error", r.Errors)
-	for _, f := range r.Findings {
+	for _, f := range slices.Concat(r.Findings, r.Notes) {
 		at := ""
 		if f.Position != "" {
 			at = f.Position + ": "

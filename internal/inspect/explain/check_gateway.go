@@ -49,22 +49,25 @@ func (c *checker) gateway(g *model.Gateway) {
 		return
 	}
 	if why, advice, certain := a.unaccepted(g); why != "" {
-		if c.found(severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why, advice...); certain {
+		if c.found(model.ClassUnserved, severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
+			advice...); certain {
 			return
 		}
 	} else if why, advice := a.addressless(g); why != "" && len(g.Ports) > 0 {
-		c.found(severityOf(a.own(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses", "it has no address: "+why, advice...)
+		c.found(model.AddressMissing, severityOf(a.own(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses",
+			"it has no address: "+why, advice...)
 	}
 	if s := c.Snapshot.Service(model.FrontOf(g.Ref.ObjectName)); s != nil && a.own(g) && !c.Planned &&
 		slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied }) &&
 		!slices.ContainsFunc(slices.Collect(s.AllBackends()), func(b *model.Backend) bool { return b.Ready }) {
-		c.found(Broken, g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", "no proxy of its class is ready",
+		c.found(model.ClassUnserved, Broken, g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", "no proxy of its "+
+			"class is ready",
 			"`minato status` shows the state of the proxies")
 	}
 	c.listeners(g, g.Listeners)
 	for _, s := range g.Sets {
 		if refused, ok := refusal(s.Conditions, model.Accepted, 0); ok && len(s.Listeners) == 0 {
-			c.found(Broken, s.Ref.Kind, s.Ref.ObjectName, "spec.parentRef",
+			c.found(model.ListenerInvalid, Broken, s.Ref.Kind, s.Ref.ObjectName, "spec.parentRef",
 				fmt.Sprintf("%s (%s)", refused.Message, refused.Reason),
 				fmt.Sprintf("allow its namespace in spec.allowedListeners of %s", g.Ref))
 		}
@@ -83,11 +86,11 @@ func (c *checker) listeners(g *model.Gateway, all []*model.Listener) {
 			c.unchecked(fmt.Sprintf("%s, whose protocol %s only its controller knows", l.Ref, l.Protocol))
 		case !l.Valid:
 			why, advice := invalidListener(g, l)
-			c.found(Broken, owner.Kind, owner.ObjectName, field, why, advice...)
+			c.found(model.ListenerInvalid, Broken, owner.Kind, owner.ObjectName, field, why, advice...)
 		case a.quotes(g):
 			for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
 				if refused, ok := refusal(reported, kind, generation); ok {
-					c.found(severityOf(kind == model.Accepted || !reported.Is(model.Programmed)), owner.Kind,
+					c.found(model.ListenerInvalid, severityOf(kind == model.Accepted || !reported.Is(model.Programmed)), owner.Kind,
 						owner.ObjectName, field, fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name,
 							quoted(refused, 0)))
 					break
@@ -101,7 +104,7 @@ func (c *checker) route(r *model.Route) {
 	a, before := c.conditions(), len(c.report.Findings)
 	c.unchecked(c.Assumed[r.Ref].Unchecked...)
 	if len(r.Parents) == 0 {
-		c.found(Doubtful, r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", noParents, adviseParents)
+		c.found(model.RouteDetached, Doubtful, r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", noParents, adviseParents)
 	}
 	own := false
 	for i, p := range r.Parents {
@@ -115,7 +118,8 @@ func (c *checker) route(r *model.Route) {
 	}
 	for i, p := range r.Parents { // the status would only repeat another finding
 		if why, certain := a.unreported(r, p); why != "" && len(c.report.Findings) == before && len(p.Attachments) > 0 {
-			c.found(severityOf(certain), r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]", i), why)
+			c.found(model.RouteDetached, severityOf(certain), r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]",
+				i), why)
 		}
 	}
 }
@@ -131,7 +135,8 @@ func (c *checker) listenersElsewhere(r *model.Route) {
 			func(l *model.Listener) bool { return !route.AttachedTo(r, l.Ref) })
 		if len(all) > 0 && !slices.ContainsFunc(all, func(l *model.Listener) bool { return l.Valid }) {
 			why, advice := invalidListener(g, all[0])
-			c.found(Broken, r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]", i), why, advice...)
+			c.found(model.ListenerInvalid, Broken, r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]", i), why,
+				advice...)
 		}
 	}
 }
@@ -150,41 +155,44 @@ func (c *checker) parent(r *model.Route, p model.RouteParent, field string) {
 		c.unchecked(fmt.Sprintf("%s at %s, whose protocols only its controller knows", r.Ref, p.Ref))
 	default:
 		accepted := a.Foreign && a.parentReported(r, p).Is(model.Accepted)
-		c.found(severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field, "it is not attached: "+why, advice...)
+		c.found(model.RouteDetached, severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field, "it is not attached: "+
+			why, advice...)
 	}
 }
 
 func (c *checker) rule(r *model.Route, index int, own bool) {
 	a, rule, field := c.conditions(), r.Rules[index], fmt.Sprintf("spec.rules[%d]", index)
-	found := func(s Severity, field, why string, advice ...string) {
-		c.found(s, r.Ref.Kind, r.Ref.ObjectName, field, why, advice...)
+	found := func(code model.Code, s Severity, field, why string, advice ...string) *Finding {
+		return c.found(code, s, r.Ref.Kind, r.Ref.ObjectName, field, why, advice...)
 	}
 	switch {
 	case rule.Problem != "" && own:
-		found(Broken, field, fmt.Sprintf("rules[%d] cannot be applied: %s", index, rule.Problem))
+		found(model.RuleInvalid, Broken, field, fmt.Sprintf("rules[%d] cannot be applied: %s", index, rule.Problem))
 	case rule.Problem != "":
 		c.unchecked(fmt.Sprintf("rules[%d] of %s, which minato could not apply: %s", index, r.Ref, rule.Problem))
 	case rule.Auth != nil && !c.Planned && c.routes("").AuthFailure(&rule) != "":
-		found(Broken, field+".filters", c.routes("").AuthFailure(&rule))
+		found(model.AuthUnreachable, Broken, field+".filters", c.routes("").AuthFailure(&rule))
 	case len(rule.Backends) == 0 && rule.Policy.Redirect == nil && len(c.Assumed[r.Ref].Unchecked) == 0:
-		found(Doubtful, field, fmt.Sprintf("rules[%d] has neither a backend nor a redirect", index))
+		found(model.RuleInvalid, Doubtful, field, fmt.Sprintf("rules[%d] has neither a backend nor a redirect", index))
 	}
 	for i, b := range rule.Backends {
 		at := fmt.Sprintf("%s.backendRefs[%d]", field, i)
 		switch unknown := a.unknownBackend(own, b); {
 		case unknown != "":
 			c.unchecked(fmt.Sprintf("backend %s of %s: %s", route.BackendName(b), r.Ref, unknown))
-		case b.Problem != "":
+		case b.Problem != nil:
 			why, advice := a.invalidBackend(r.Ref, b)
-			found(severityOf(b.Weight > 0), at, why, advice...)
+			found(b.Problem.Code, severityOf(b.Weight > 0), at, why, advice...).Cause = b.Problem.Cause
 		case b.Weight > 0 && c.broken[b.Service] != "" && !c.Planned: // in manifests, one mistake should have one finding
-			found(Broken, at, fmt.Sprintf("its backend is Service %s, and %s", b.Service, c.broken[b.Service]))
+			found(model.BackendNotReady, Broken, at, fmt.Sprintf("its backend is Service %s, and %s", b.Service,
+				c.broken[b.Service]))
 		}
 	}
 	for _, m := range rule.Mirrors {
-		if m.Backend.Problem != "" && a.unknownBackend(own, m.Backend) == "" {
+		if m.Backend.Problem != nil && a.unknownBackend(own, m.Backend) == "" {
 			why, advice := a.invalidBackend(r.Ref, m.Backend)
-			found(Doubtful, field+".filters", "its mirror gets nothing: "+why, advice...)
+			found(m.Backend.Problem.Code, Doubtful, field+".filters", "its mirror gets nothing: "+why,
+				advice...).Cause = m.Backend.Problem.Cause
 		}
 	}
 }

@@ -2,7 +2,6 @@ package explain
 
 import (
 	"fmt"
-	"slices"
 
 	"minato/internal/model"
 	"minato/internal/route"
@@ -10,7 +9,7 @@ import (
 
 func (c *checker) ingress(i *model.Ingress) {
 	if why, advice, certain := c.unclaimed(i); why != "" {
-		c.found(severityOf(certain), "Ingress", i.Name, "spec.ingressClassName", why, advice...)
+		c.found(model.ClassUnserved, severityOf(certain), "Ingress", i.Name, "spec.ingressClassName", why, advice...)
 	}
 	seen := map[model.IngressBackend]bool{}
 	check := func(b model.IngressBackend, field string) {
@@ -27,16 +26,18 @@ func (c *checker) ingress(i *model.Ingress) {
 			check(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
 		}
 	}
-	if !c.Foreign && i.Served && i.Protection.Wanted() {
-		c.found(Broken, "Ingress", i.Name, "metadata.annotations", "it asks for protection that minato cannot give, so "+
-			"its requests are refused", c.routes("").Problems(i.Name)...)
+	if all := c.routes("").Findings(i.Name); !c.Foreign && i.Served && all.Has(model.Closed) {
+		c.found(model.Closed, Broken, "Ingress", i.Name, "metadata.annotations", "it asks for protection that minato "+
+			"cannot give, so its requests are refused", all.Texts()...)
+	} else if i.Served {
+		c.ingressNotes(i, all)
 	}
 	if why := c.authFailure(&i.Policy); why != "" && i.Served {
-		c.found(Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
+		c.found(model.AuthUnreachable, Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
 	}
 	for k, t := range i.TLS {
 		if !c.Foreign && i.Served && !i.Passthrough && t.Secret != "" && t.Certificate == nil {
-			c.found(Doubtful, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k),
+			c.found(model.CertificateMissing, Doubtful, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k),
 				fmt.Sprintf("Secret %s has no certificate, so clients get the default one", t.Secret))
 		}
 	}
@@ -47,27 +48,40 @@ const byAnnotation = "use-annotation"
 
 func (c *checker) ingressBackend(i *model.Ingress, b model.IngressBackend, field string) {
 	name := model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service}
-	s := c.Snapshot.Service(name)
-	has := func(p model.Port) bool {
-		return p.Protocol == model.TCP && (b.Port == 0 && (b.PortName == "" || b.PortName == p.Name) || b.Port == p.Port)
-	}
-	switch {
+	switch problem := route.BackendProblem(c.Snapshot, i, b); {
 	case b.PortName == byAnnotation:
-	case s == nil:
-		c.found(Broken, "Ingress", i.Name, field+".name", fmt.Sprintf("there is no Service %s", name),
-			c.missingBackend(name)...)
-	case s.Type == model.TypeExternalName:
-		if problem := route.ExternalProblem(i, b, s); problem != "" && !c.Foreign {
-			c.found(Broken, "Ingress", i.Name, field+".name", problem)
-		}
-	case !slices.ContainsFunc(s.Ports, has):
-		// ingress-nginx also takes the number of a targetPort.
-		target := slices.ContainsFunc(s.Ports,
-			func(p model.Port) bool { return b.Port != 0 && number(p.TargetPort) == b.Port })
-		c.found(severityOf(!target || !c.Foreign), "Ingress", i.Name, field+".port",
-			fmt.Sprintf("backend %s names no TCP port of Service %s", b, name), "its ports are "+portList(s))
+	case problem.Is(model.BackendMissing):
+		c.found(problem.Code, Broken, "Ingress", i.Name, field+".name", fmt.Sprintf("there is no Service %s", name),
+			c.missingBackend(name)...).Cause = problem.Cause
+	case problem.Is(model.BackendPortMissing):
+		lenient := *i // an unknown controller may take a targetPort, as ingress-nginx does
+		lenient.TargetPorts = c.Foreign && c.Classes[i.Class].Controller != model.IngressController
+		c.found(problem.Code, severityOf(route.BackendProblem(c.Snapshot, &lenient, b) != nil), "Ingress", i.Name,
+			field+".port", fmt.Sprintf("backend %s names no TCP port of Service %s", b, name),
+			"its ports are "+portList(c.Snapshot.Service(name)))
+	case problem != nil && !c.Foreign:
+		c.found(problem.Code, Broken, "Ingress", i.Name, field+".name", problem.Text)
 	case c.broken[name] != "" && !c.Planned: // in manifests, one mistake should have one finding
-		c.found(Broken, "Ingress", i.Name, field+".name",
+		c.found(model.BackendNotReady, Broken, "Ingress", i.Name, field+".name",
 			fmt.Sprintf("its backend is Service %s, and %s", name, c.broken[name]))
+	}
+}
+
+// ingressNotes lists the parts of an Ingress that have no effect.
+func (c *checker) ingressNotes(i *model.Ingress, all model.Findings) {
+	for _, f := range all {
+		listed := !c.Foreign // another controller may support what minato does not
+		switch f.Code {
+		case model.BackendMissing, model.BackendPortMissing, model.BackendInvalid, model.CertificateMissing:
+			listed = false // they are no mere notes
+		case model.PathTaken: // in another cluster, one table stands for the controllers of all classes
+			older := c.Snapshot.Ingress(f.Cause.ObjectName)
+			listed = listed || older != nil && older.Class == i.Class
+		case model.CanaryUnused, model.ValueInvalid:
+			listed = true
+		}
+		if listed {
+			c.found(f.Code, Note, "Ingress", i.Name, "", f.Text)
+		}
 	}
 }

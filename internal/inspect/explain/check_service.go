@@ -30,9 +30,16 @@ func newChecker(w *World) *checker {
 	return c
 }
 
-func (c *checker) found(severity Severity, kind string, name model.ObjectName, field, reason string, advice ...string) {
-	c.report.Findings = append(c.report.Findings, Finding{Severity: severity, Kind: kind, Namespace: name.Namespace,
-		Name: name.Name, Field: field, Reason: reason, Advice: advice})
+// found adds a finding. The pointer is valid until the next one is added.
+func (c *checker) found(code model.Code, severity Severity, kind string, name model.ObjectName, field, reason string,
+	advice ...string) *Finding {
+	all := &c.report.Findings
+	if severity == Note {
+		all = &c.report.Notes
+	}
+	*all = append(*all, Finding{Code: code, Severity: severity, Kind: kind, Namespace: name.Namespace, Name: name.Name,
+		Field: field, Reason: model.FormatText("%s", reason), Advice: advice})
+	return &(*all)[len(*all)-1]
 }
 
 func (c *checker) service(s *model.Service) {
@@ -48,7 +55,7 @@ func (c *checker) service(s *model.Service) {
 		return
 	}
 	for _, conflict := range c.conflicts[s.Name] {
-		c.found(Broken, "Service", s.Name, "spec.ports", conflict.String())
+		c.found(model.AddressConflict, Broken, "Service", s.Name, "spec.ports", conflict.String())
 	}
 	if c.LocalDNS && s.Name == c.DNS || !c.hasBackends(s) { // the nodes answer for DNS themselves
 		return
@@ -71,7 +78,7 @@ func (c *checker) externalName(s *model.Service) {
 		meant.Namespace = labels[1]
 	}
 	if len(labels) <= 2 && meant != s.Name && c.Snapshot.Service(meant) != nil {
-		c.found(Broken, "Service", s.Name, "spec.externalName",
+		c.found(model.AliasBroken, Broken, "Service", s.Name, "spec.externalName",
 			fmt.Sprintf("it is an alias of %q, which is looked up without a search path", target),
 			"set externalName to "+c.nameOf(meant))
 		return
@@ -81,7 +88,7 @@ func (c *checker) externalName(s *model.Service) {
 		return
 	}
 	if why, broken := dns.Explain(c.Snapshot, c.Zone, c.nameOf(s.Name)); broken {
-		c.found(Broken, "Service", s.Name, "spec.externalName", why.Text, why.Advice...)
+		c.found(model.AliasBroken, Broken, "Service", s.Name, "spec.externalName", why.Text, why.Advice...)
 	}
 }
 
@@ -94,7 +101,8 @@ func (c *checker) hasBackends(s *model.Service) bool {
 		}
 	}
 	if s.Selector == "" && c.Planned && len(s.Slices) == 0 { // a controller may write its endpoints
-		c.found(Doubtful, "Service", s.Name, "spec.selector", "it has no selector, and the files have no endpoints for it",
+		c.found(model.NoEndpoints, Doubtful, "Service", s.Name, "spec.selector", "it has no selector, and the files have "+
+			"no endpoints for it",
 			"add a selector, or an EndpointSlice with the label kubernetes.io/service-name: "+s.Name.Name)
 		return false
 	}
@@ -110,7 +118,7 @@ func (c *checker) hasBackends(s *model.Service) bool {
 	}
 	d.run()
 	c.broken[s.Name] = reason
-	c.found(Broken, "Service", s.Name, field, reason, append(r.Advice, s.Warnings...)...)
+	c.found(model.NoEndpoints, Broken, "Service", s.Name, field, reason, append(r.Advice, s.Findings.Texts()...)...)
 	return false
 }
 
@@ -135,13 +143,17 @@ func (c *checker) port(s *model.Service, index int) {
 		var r Result
 		f := &model.Frontend{PortName: p.Name, Protocol: p.Protocol}
 		diagnosis{c.World, s, f, c.endpointsOf(s, &r), &r}.run()
-		c.found(severityOf(!s.Headless), "Service", s.Name, field, name+" has no ready endpoint", r.Advice...)
+		c.found(model.NoEndpoints, severityOf(!s.Headless), "Service", s.Name, field, name+" has no ready endpoint",
+			r.Advice...)
 	case len(l.wrong) > 0:
-		advice := []string{l.advice()}
+		code, advice := model.PortClosed, []string{l.advice()}
+		if l.first.undeclared {
+			code = model.PortUndeclared
+		}
 		if s.Headless {
 			advice = append(advice, "a headless Service does not translate ports, so clients must use the port of the pods")
 		}
-		c.found(severityOf(l.first.absent != ""), "Service", s.Name, field, name+": "+l.problem(), advice...)
+		c.found(code, severityOf(l.first.absent != ""), "Service", s.Name, field, name+": "+l.problem(), advice...)
 	}
 }
 
@@ -156,14 +168,15 @@ func (c *checker) loadBalancer(s *model.Service) {
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
 		why, advice := c.pending(s)
 		external := slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP })
-		c.found(severityOf(!external), "Service", s.Name, "spec.type", "it has no load balancer address: "+why, advice...)
+		c.found(model.AddressMissing, severityOf(!external), "Service", s.Name, "spec.type", "it has no load balancer "+
+			"address: "+why, advice...)
 	}
 	for _, a := range s.LoadBalancerAddrs {
 		if of := c.announcements().Of(a); of != nil && of.Routed() {
 			c.routedBalancer(s, of)
 		} else if of != nil && !byOthers(of) && of.Why != announce.Unserved {
 			if why, advice, certain := c.unreachable(s, of); why != "" {
-				c.found(severityOf(certain), "Service", s.Name, "spec.type", why, advice...)
+				c.found(model.AddressUnreachable, severityOf(certain), "Service", s.Name, "spec.type", why, advice...)
 			}
 		}
 	}

@@ -23,7 +23,7 @@ func (w *World) unclaimed(i *model.Ingress) (why string, advice []string, certai
 	}
 	if !w.Foreign {
 		return fmt.Sprintf("minato does not serve its class %q, and no other controller has given it an address", i.Class),
-			i.Warnings, true
+			i.Findings.Texts(), true
 	}
 	if w.Warnings != nil {
 		advice = w.Warnings("Ingress", i.Name)
@@ -276,7 +276,8 @@ func (t *trace) backendHints(r *table.Rule, s *model.Service) {
 	}
 	if path, err := table.ParsePath(t.to.url.EscapedPath()); err == nil && r.Path != "" && r.Path != "/" {
 		if to, err := r.RewritePath(path); err == nil && to.Escaped == path.Escaped {
-			t.r.uncheckedf("whether the backend knows the path %s: it gets the whole path, with the prefix", path.Escaped)
+			t.r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
+				"with the prefix", path.Escaped))
 		}
 	}
 }

@@ -28,6 +28,7 @@ func (l *lookup) noServer() bool {
 			return false
 		}
 	}
+	l.r.Lookup.Outage = true
 	l.r.end(NoSuchName, "the cluster's DNS does not answer: Service %s has no ready backend", s.Name)
 	diagnosis{l.World, s, nil, l.endpointsOf(s, l.r), l.r}.run()
 	return true

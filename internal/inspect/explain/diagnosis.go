@@ -115,7 +115,7 @@ const maxAdvice = 3
 // withoutSelector says why a Service without a selector has no endpoints. If the Service has no EndpointSlice, it looks
 // for slices that were probably meant for it.
 func (d diagnosis) withoutSelector() {
-	if len(d.s.Slices) > 0 || len(d.s.Warnings) > 0 {
+	if len(d.s.Slices) > 0 || len(d.s.Findings) > 0 {
 		d.r.advise("correct its EndpointSlices; the notes say what is wrong with them")
 		return
 	}

@@ -24,7 +24,7 @@ func (w *World) endpointsOf(s *model.Service, r *Result) endpoints {
 			r.notef("EndpointSlice %s %s", sl.Name, why)
 		}
 	}
-	r.Notes = append(r.Notes, s.Warnings...)
+	r.Notes = append(r.Notes, s.Findings.Texts()...)
 	return all
 }
 

@@ -108,6 +108,7 @@ type Lookup struct {
 	CNAME    string       `json:"cname,omitempty"`
 	By       string       `json:"by,omitempty"` // the hosts file or a directive of the Corefile, if one has answered
 	Addrs    []netip.Addr `json:"addresses,omitempty"`
+	Outage   bool         `json:"-"` // the cluster's DNS has no ready backend
 	Chosen   netip.Addr   `json:"chosen,omitzero"`
 }
 
@@ -129,6 +130,8 @@ type Choice struct {
 	Slice       string         `json:"slice,omitempty"`  // name of its EndpointSlice
 	Verdict     Verdict        `json:"verdict"`          // outcome of connections to this backend
 	Beyond      string         `json:"beyond,omitempty"` // where the backend passes them on, or why they get no answer
+
+	passesOn bool // to another Service
 }
 
 // LeftOut is a backend that is not used, with the reason.
@@ -170,10 +173,12 @@ type Result struct {
 	// Doubt is a sign that a delivered connection fails all the same, or does so for some backends.
 	Doubt string `json:"doubt,omitempty"`
 	// NotChecked lists what could still make the real connection differ from the verdict.
-	NotChecked []string `json:"notChecked,omitempty"`
-	Verdict    Verdict  `json:"verdict"`
-	Reason     string   `json:"reason,omitempty"` // why the connection is not delivered, or what is unusual about it
-	Advice     []string `json:"advice,omitempty"` // changes that would help
+	NotChecked model.Findings `json:"notChecked,omitempty"`
+	Verdict    Verdict        `json:"verdict"`
+	Reason     string         `json:"reason,omitempty"` // why the connection is not delivered, or what is unusual about it
+	Advice     []string       `json:"advice,omitempty"` // changes that would help
+	// OtherPods is the part of Advice about pods that the selector may be meant for.
+	OtherPods []string `json:"-"`
 }
 
 // ErrQuestion is wrapped by every error of Explain. It means that the question cannot be parsed, or that its starting

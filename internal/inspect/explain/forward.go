@@ -72,6 +72,7 @@ func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope 
 		c := t.endpoints.choice(b.Addr, b)
 		c.Source, c.SourceWhy = t.from.source(s, f, n, b.Addr.Addr())
 		c.Verdict, c.Beyond = t.onward(n, b, c.SourceWhy == unchanged)
+		c.passesOn = c.Verdict == Delivered && c.Beyond != ""
 		if a := b.Addr.Addr(); t.from.Kind == fromPod && a == t.from.Addr && c.SourceWhy == unchanged {
 			c.Verdict, c.Beyond = Dropped, fmt.Sprintf("it is the client itself, and drops packets from its own address; "+
 				"%s masquerades them only for its own endpoints", n.Name)
@@ -176,7 +177,7 @@ func (t *trace) direct(a netip.AddrPort, b *model.Backend) {
 				c.Beyond = ""
 			}
 			if r.Service != "" && c.Verdict == Delivered {
-				c.Beyond = "goes on through Service " + r.Service + ", " + r.arrival()
+				c.passesOn, c.Beyond = true, "goes on through Service "+r.Service+", "+r.arrival()
 			}
 		}
 		if n := t.Snapshot.NodeNamed(t.from.Node); n != nil && t.outsideCluster(a.Addr()) {

@@ -42,6 +42,8 @@ type Share struct {
 	Weight      int     `json:"weight"`
 	Probability float64 `json:"probability"`
 	Problem     string  `json:"problem,omitempty"` // why this part fails
+
+	Invalid *model.Finding `json:"-"` // of the reference to the backend
 }
 
 // part has the backends that belong to one Service.
@@ -227,7 +229,8 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 	failed, status, elsewhere := 0.0, 503, ""
 	var first string
 	for _, s := range e.Shares {
-		share := Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction}
+		share := Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
+			Invalid: s.Problem}
 		if why := p.api.unknownBackend(p.api.own(p.g), s.RouteBackend); why != "" {
 			elsewhere = share.Backend
 			r.uncheckedf("backend %s: %s", share.Backend, why)
@@ -257,7 +260,8 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.Percent(failed), first))
 	}
 	if e.Path == "" && e.Rule.Type == model.PathPrefix && e.Rule.Path != "" && e.Rule.Source.Kind == model.KindHTTPRoute {
-		r.uncheckedf("whether the backend knows the path %s: it gets the whole path, with the prefix", q.Path)
+		r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
+			"with the prefix", q.Path))
 	}
 }
 
@@ -269,8 +273,8 @@ func (p passage) addBackends(source model.ObjectRef, s route.Share, node string)
 		return why
 	}
 	service := p.Snapshot.Service(s.Service)
-	if s.Pool.Problem != "" || service == nil {
-		return s.Pool.Problem
+	if s.Pool.Problem != nil || service == nil {
+		return s.Pool.Problem.OrZero().Text
 	}
 	q, endpoints := p.r.HTTP, p.endpointsOf(service, p.r)
 	p.parts = append(p.parts, part{service, len(q.Backends), len(q.Backends) + len(s.Pool.Backends)})
@@ -306,7 +310,8 @@ func (p passage) forwarded(e route.GatewayExplanation) {
 		p.r.notef("not used: %s", other)
 	}
 	for _, s := range e.Shares {
-		share := Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction}
+		share := Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
+			Invalid: s.Problem}
 		if s.Pool == nil {
 			var advice []string
 			share.Problem, advice = p.api.invalidBackend(e.Rule.Source, s.RouteBackend)

@@ -226,33 +226,28 @@ func invalidListener(g *model.Gateway, l *model.Listener) (why string, advice []
 // unknownBackend says why nothing is known about a backend that may well work; empty for other backends.
 func (a conditions) unknownBackend(own bool, b model.RouteBackend) string {
 	switch s := a.Snapshot.Service(b.Service); {
-	case lacksGrant(b):
+	case b.Problem.Is(model.BackendNotPermitted):
 	case b.Kind != "Service" && !own:
 		return "only the Gateway's controller knows this kind"
 	case b.Kind == "Service" && !a.visible(b.Service.Namespace):
 		return "this account may not list the Services of its namespace"
 	case b.Kind == "Service" && !own && s != nil && s.Type == model.TypeExternalName:
 		return "only some controllers follow an ExternalName, here to " + s.ExternalName
-	case b.Kind == "Service" && !own && b.Problem != "" && s != nil &&
-		slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Port == b.Port }):
-		return "minato could not use it, but the Gateway's controller may: " + b.Problem
+	case b.Kind == "Service" && !own && b.Problem.Is(model.BackendInvalid):
+		return "minato could not use it, but the Gateway's controller may: " + b.Problem.Text
 	}
 	return ""
-}
-
-func lacksGrant(b model.RouteBackend) bool {
-	return strings.Contains(b.Problem, model.KindReferenceGrant)
 }
 
 // invalidBackend says why a backend of a route cannot be used.
 func (a conditions) invalidBackend(r model.ObjectRef, b model.RouteBackend) (why string, advice []string) {
 	switch s := a.Snapshot.Service(b.Service); {
 	case b.Kind != "Service":
-	case lacksGrant(b):
+	case b.Problem.Is(model.BackendNotPermitted):
 		advice = []string{fmt.Sprintf("create a ReferenceGrant in namespace %s, with `from: [{group: %s, kind: %s, "+
 			"namespace: %s}]` and `to: [{group: \"\", kind: Service, name: %s}]`", b.Service.Namespace,
 			model.GatewayGroup, r.Kind, r.Namespace, b.Service.Name)}
-	case s == nil:
+	case b.Problem.Is(model.BackendMissing):
 		for namespace := range a.Snapshot.Namespaces() {
 			if a.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: b.Service.Name}) != nil {
 				advice = []string{fmt.Sprintf("Service %s is in namespace %s: add `namespace: %[2]s` to the backendRef, "+
@@ -262,9 +257,8 @@ func (a conditions) invalidBackend(r model.ObjectRef, b model.RouteBackend) (why
 		if advice == nil {
 			advice = a.missingBackend(b.Service)
 		}
-		return "there is no Service " + b.Service.String(), advice
-	case !slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Port == b.Port }):
+	case b.Problem.Is(model.BackendPortMissing):
 		advice = []string{fmt.Sprintf("the ports of Service %s are %s", s.Name, portList(s))}
 	}
-	return b.Problem, advice
+	return b.Problem.Text, advice
 }

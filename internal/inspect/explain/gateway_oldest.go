@@ -71,7 +71,7 @@ func (c *checker) displaced(r *model.Route) {
 	for _, l := range all {
 		// The listeners of a Gateway that is made up are guesses.
 		if why, advice := a.displaced(r, l); why != "" && !c.Assumed[l.Owner].MadeUp {
-			c.found(severityOf(!used), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", "it "+why, advice)
+			c.found(model.PathTaken, severityOf(!used), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", "it "+why, advice)
 		}
 	}
 }

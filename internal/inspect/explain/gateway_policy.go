@@ -49,7 +49,7 @@ func (a conditions) meantFor(p *model.BackendPolicy, b model.RouteBackend) bool 
 
 // backendPolicies adds the faulty BackendTLSPolicies that are meant for a backend.
 func (p passage) backendPolicies(b model.RouteBackend) {
-	if p.l.Passthrough || !p.l.Protocol.Proxied() || b.Problem != "" { // the backend's problem names an invalid policy
+	if p.l.Passthrough || !p.l.Protocol.Proxied() || b.Problem != nil { // the backend's problem names an invalid policy
 		return
 	}
 	for policy := range p.api.all.Policies.Values() {
@@ -86,6 +86,7 @@ func (c *checker) backendPolicy(p *model.BackendPolicy) {
 		why += ", so it does not turn on TLS for that target"
 	}
 	// After a conflict, the older policy protects the backend.
-	c.found(severityOf(own && !accepted.True && accepted.Reason != "Conflicted"), p.Ref.Kind, p.Ref.ObjectName, field,
+	c.found(model.PolicyInvalid, severityOf(own && !accepted.True && accepted.Reason != "Conflicted"), p.Ref.Kind,
+		p.Ref.ObjectName, field,
 		"it "+why, advice...)
 }

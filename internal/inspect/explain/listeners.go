@@ -13,11 +13,12 @@ import (
 
 // listener is what is known about the program at a port of a pod.
 type listener struct {
-	absent string // why the pod refuses; only its sockets can show that
-	doubt  string // why it may refuse
-	seen   bool   // a program listens there, as the sockets or a probe of the kubelet show
-	ports  []uint16
-	local  bool // the program listens at the loopback only
+	absent     string // why the pod refuses; only its sockets can show that
+	doubt      string // why it may refuse
+	seen       bool   // a program listens there, as the sockets or a probe of the kubelet show
+	ports      []uint16
+	undeclared bool // the doubt comes only from the ports that the pod declares
+	local      bool // the program listens at the loopback only
 }
 
 // stockPorts are the ports of some official images.
@@ -54,6 +55,7 @@ func (w *World) listener(p *model.Pod, at netip.AddrPort, protocol model.Protoco
 		}
 	}
 	if len(own) > 0 {
+		l.undeclared = true
 		l.doubt = fmt.Sprintf("no container declares port %d/%s, only %s", port, protocol, containerPortList(own))
 	}
 	return l
@@ -232,6 +234,7 @@ func (t *trace) unselected(s *model.Service, port uint16) {
 		if declares && !slices.ContainsFunc(services, selects) {
 			t.r.advise("%s declares port %d, and no Service selects it: if it is meant, change selector %s",
 				cmp.Or(p.Owner, "pod "+p.Name), port, s.Selector)
+			t.r.OtherPods = append(t.r.OtherPods, t.r.Advice[len(t.r.Advice)-1])
 			return
 		}
 	}

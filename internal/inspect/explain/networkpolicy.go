@@ -53,7 +53,8 @@ func (t *trace) networkPolicies() {
 		p.meshes(client)
 	}
 	if p.Enforced && len(p.OtherPolicies) > 0 && (reached || len(p.report.Decisions) > 0) {
-		t.r.uncheckedf("other policy APIs, which can allow or block the connection: %s", strings.Join(p.OtherPolicies, ", "))
+		t.r.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
+			strings.Join(p.OtherPolicies, ", ")))
 	}
 	if len(p.report.Decisions) > 0 {
 		p.finish()
@@ -111,7 +112,7 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 // connection checks the way from the client to each backend.
 func (p *policyCheck) connection(client party) {
 	p.backends(p.r.Backends, Dropped, "", func(b Choice) []*denial {
-		if strings.HasPrefix(b.Beyond, "goes on through") && p.Enforced {
+		if b.passesOn && p.Enforced {
 			p.r.uncheckedf("NetworkPolicies behind an endpoint that is the address of another Service")
 		}
 		return []*denial{p.judge(stepConnection, p.wayTo(client, p.r, b, p.to.protocol))}

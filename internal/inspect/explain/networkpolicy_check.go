@@ -49,5 +49,5 @@ func (c *checker) closedPort(s *model.Service, index int) {
 		advice = fmt.Sprintf("a rule allows the Service's port %d, but NetworkPolicies see the pods' port: change it to %d",
 			port.Port, target)
 	}
-	c.found(Doubtful, "Service", s.Name, fmt.Sprintf("spec.ports[%d]", index), reason, advice)
+	c.found(model.PolicyBlocks, Doubtful, "Service", s.Name, fmt.Sprintf("spec.ports[%d]", index), reason, advice)
 }

@@ -274,7 +274,8 @@ func (f *policyFacts) ingressProxies(r *Result) (all []party) {
 func (p *policyCheck) meshes(client party) {
 	report := func(end party, role string) {
 		if name := end.mesh(); name != "" {
-			p.r.uncheckedf("the service mesh %s, which can route or block the connection: %s is part of it", name, role)
+			p.r.NotChecked.Add(model.UncheckedDetour.Findingf("the service mesh %s, which can route or block the connection: "+
+				"%s is part of it", name, role))
 		}
 	}
 	report(client, "the client")

@@ -288,7 +288,7 @@ func TestPoliciesInManifests(t *testing.T) {
 			t.Errorf("%s: %s, %+v, %v", tt.name, r.Verdict, r.NetworkPolicies, err)
 		}
 		const others = "other policy APIs, which can allow or block the connection: CiliumNetworkPolicy.cilium.io"
-		if !slices.Contains(r.NotChecked, others) {
+		if !slices.Contains(r.NotChecked.Texts(), others) {
 			t.Errorf("%s: not checked: %q", tt.name, r.NotChecked)
 		}
 	}

@@ -209,8 +209,9 @@ func (p *policyCheck) doubtHostNetwork(w way) {
 			d, v.from, v.to = netpol.Ingress, w.from, *end.host
 		}
 		if j := netpol.Decide(p.policies(end.host.Pod.Namespace), d, v.connection(w.protocol)); j.Allowed == netpol.No {
-			p.r.uncheckedf("%s would block this %s, but most engines do not apply policies to pods with hostNetwork",
-				named(policyNames(j.Policies)), d)
+			p.r.NotChecked.Add(model.UncheckedPolicy.Findingf("%s would block this %s, but most engines do not apply "+
+				"policies to pods with hostNetwork",
+				named(policyNames(j.Policies)), d))
 		}
 	}
 }

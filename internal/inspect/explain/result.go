@@ -17,9 +17,7 @@ func (r *Result) notef(format string, v ...any) {
 
 // uncheckedf records something that the verdict depends on, and that explain cannot see.
 func (r *Result) uncheckedf(format string, v ...any) {
-	if text := fmt.Sprintf(format, v...); !slices.Contains(r.NotChecked, text) {
-		r.NotChecked = append(r.NotChecked, text)
-	}
+	r.NotChecked.Add(model.Unchecked.Findingf(format, v...))
 }
 
 func (r *Result) advise(format string, v ...any) {

@@ -28,7 +28,7 @@ func (t *trace) followStream(front *model.Service, f model.Frontend) bool {
 	}
 	s := streams[at]
 	switch pool := s.Pool; {
-	case pool.Problem != "":
+	case pool.Problem != nil:
 		r.end(Refused, "the Ingress proxy has no backend for %s", s)
 		r.advise("%s", pool.Problem)
 	case !pool.Ready():

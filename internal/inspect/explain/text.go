@@ -60,7 +60,7 @@ func (r Result) WriteText(w io.Writer) error {
 	if err := tw.Flush(); err != nil { // so that the long label below does not widen the lines above
 		return err
 	}
-	p.lines("not checked", r.NotChecked)
+	p.lines("not checked", r.NotChecked.Texts())
 	fmt.Fprint(tw, r.NetworkPolicies.yaml())
 	return tw.Flush()
 }

@@ -54,8 +54,9 @@ func (t *trace) httpProxy() {
 		return
 	}
 	if variable := t.HTTPProxy(t.from.pod, t.to.url); variable != "" {
-		t.r.uncheckedf("whether the client uses %s, which sends its request to a proxy: if so, add %s to no_proxy",
-			variable, t.to.url.Hostname())
+		t.r.NotChecked.Add(model.UncheckedDetour.Findingf("whether the client uses %s, which sends its request to a "+
+			"proxy: if so, add %s to no_proxy",
+			variable, t.to.url.Hostname()))
 	}
 }
 

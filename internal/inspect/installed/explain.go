@@ -30,7 +30,8 @@ func (a Agents) Annotate(r *explain.Result) {
 		return
 	}
 	if r.Notes = append(r.Notes, a.notes...); a.unchecked != "" {
-		r.NotChecked = append(r.NotChecked, "the kernel and the heartbeats, which minato's agents know: "+a.unchecked)
+		r.NotChecked.Add(model.Unchecked.Findingf("the kernel and the heartbeats, which minato's agents know: %s",
+			a.unchecked))
 	}
 }
 

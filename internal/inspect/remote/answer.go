@@ -27,9 +27,13 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	}
 	r.Notes = append(r.Notes, c.differences(r)...)
 	c.agents.Annotate(&r)
-	r.NotChecked = append(r.NotChecked, c.unread(func(resource string) bool { return matters(resource, r) })...)
+	code := model.Unchecked
+	if c.inventory.Pods.Refused("networkpolicies") {
+		code = model.UncheckedPolicy
+	}
+	r.NotChecked.Add(code.Each(c.unread(func(resource string) bool { return matters(resource, r) })...)...)
 	if matters("httproutes", r) {
-		r.NotChecked = append(r.NotChecked, c.inventory.Unreadable...)
+		r.NotChecked.Add(model.Unchecked.Each(c.inventory.Unreadable...)...)
 	}
 	return r, nil
 }

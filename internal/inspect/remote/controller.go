@@ -51,10 +51,10 @@ func (s *successor) check(name string) ControllerCheck {
 	for _, part := range s.unknown {
 		c.differf("the values and the results do not consider %s", part)
 	}
-	for _, problem := range settings.Problems {
+	for _, problem := range settings.Findings {
 		switch {
-		case strings.HasPrefix(problem, "its hosts answer at the same address"): // as they do today
-		case slices.Contains(settings.Hints, problem) || failsAlike.MatchString(problem):
+		case problem.Code == model.AddressShared: // as they do today
+		case problem.Shared:
 			c.hintf("%s", problem)
 		default:
 			c.differf("%s", problem)

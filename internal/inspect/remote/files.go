@@ -74,7 +74,7 @@ func (f *Files) Explain(q explain.Query) (explain.Result, error) {
 		r.Notes = append(r.Notes, fmt.Sprintf("Service %s is at %s", service, at))
 		r.Notes = append(r.Notes, f.set.Templates(namespace, name)...)
 		if why := f.set.PodsElsewhere(namespace, name); why != "" {
-			r.NotChecked = append(r.NotChecked, fmt.Sprintf("the backends of Service %s: %s", service, why))
+			r.NotChecked.Add(model.Unchecked.Findingf("the backends of Service %s: %s", service, why))
 			if len(backends) == 0 && r.Verdict != explain.Delivered { // the advice would blame the selector
 				r.Doubt = "its backends may exist outside the files"
 				r.Advice = []string{"ask the cluster with --context, or add its backends to the files"}
@@ -85,8 +85,9 @@ func (f *Files) Explain(q explain.Query) (explain.Result, error) {
 	if len(backends) > 0 && !slices.ContainsFunc(backends, runs) {
 		r.Doubt = cmp.Or(r.Doubt, "its workload has `replicas: 0`, so there is no pod until something scales it up")
 	}
-	r.NotChecked = append(append(r.NotChecked, f.unread()...),
-		"the real cluster and its other objects: here every pod is ready and on one node, and the addresses are made up")
+	r.NotChecked.Add(model.Unchecked.Each(f.unread()...)...)
+	r.NotChecked.Add(model.Unchecked.Findingf(
+		"the real cluster and its other objects: here every pod is ready and on one node, and the addresses are made up"))
 	return r, nil
 }
 
@@ -99,9 +100,10 @@ func (f *Files) placeRoute(r *explain.Result) {
 	at := f.set.Position(g.Source.Kind, g.Source.Namespace, g.Source.Name, fmt.Sprintf("spec.rules[%d]", *g.Rule))
 	r.Notes = append(r.Notes, fmt.Sprintf("the rule of %s is at %s", g.Route, at))
 	for _, s := range g.Shares {
-		found := explain.Finding{Kind: g.Source.Kind, Name: g.Source.Name, Reason: s.Problem}
+		found := explain.Finding{Kind: g.Source.Kind, Name: g.Source.Name, Code: s.Invalid.OrZero().Code,
+			Cause: s.Invalid.OrZero().Cause}
 		if what, why := f.elsewhere(found); why != "" {
-			r.NotChecked = append(r.NotChecked, what+": "+why)
+			r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", what, why))
 			r.Doubt = cmp.Or(r.Doubt, "the Service may exist outside the files")
 		}
 	}
@@ -139,8 +141,7 @@ func (f *Files) Check() explain.Report {
 		found.Position = f.set.Position(found.Kind, found.Namespace, found.Name, found.Field)
 		switch what, why := f.elsewhere(found); {
 		case found.Position == "": // the object is made up
-		case strings.Contains(found.Reason, "no container declares") &&
-			unknownPorts[found.Namespace+"/"+found.Name+" "+found.Field]:
+		case found.Code == model.PortUndeclared && unknownPorts[found.Namespace+"/"+found.Name+" "+found.Field]:
 		case why != "":
 			if text := what + ": " + why; !slices.Contains(r.NotChecked, text) {
 				r.NotChecked = append(r.NotChecked, text)
@@ -151,6 +152,9 @@ func (f *Files) Check() explain.Report {
 			}
 			r.Findings = append(r.Findings, found)
 		}
+	}
+	for i, note := range r.Notes {
+		r.Notes[i].Position = f.set.Position(note.Kind, note.Namespace, note.Name, note.Field)
 	}
 	r.NotChecked = append(r.NotChecked, f.unread()...)
 	return r
@@ -175,10 +179,9 @@ func (f *Files) elsewhere(found explain.Finding) (what, why string) {
 		return fmt.Sprintf("Service %s/%s, whose externalName is an address", found.Namespace, found.Name),
 			f.usedWithoutDNS(model.ServiceName{Namespace: found.Namespace, Name: found.Name})
 	}
-	if _, service, ok := strings.Cut(found.Reason, "there is no Service "); ok {
-		namespace, name, _ := strings.Cut(service, "/")
-		return fmt.Sprintf("Service %s, a backend of %s %s", service, found.Kind, found.Name),
-			f.set.ServiceElsewhere(namespace, name)
+	if found.Code == model.BackendMissing {
+		return fmt.Sprintf("%s, a backend of %s %s", found.Cause, found.Kind, found.Name),
+			f.set.ServiceElsewhere(found.Cause.Namespace, found.Cause.Name)
 	}
 	return "", ""
 }

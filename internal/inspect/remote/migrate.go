@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -142,7 +141,7 @@ func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck 
 		then := s.snapshot.Ingress(i.Name)
 		switch served := then != nil && then.Served; {
 		case s.Ingresses[i.Name] == nil:
-			if served && !s.plan.Closes(i.Name) {
+			if served && !s.plan.Findings(i.Name).Has(model.Closed) {
 				c.add(Differs, fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
 					"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.title()))
 			}
@@ -174,38 +173,22 @@ func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck 
 // judge adds the problems that the pods of a successor would report for an Ingress.
 func (m migrator) judge(c *IngressCheck, name model.IngressName, s *successor) {
 	c.add(Works, "")
-	if s.plan.Closes(name) {
+	findings := s.plan.Findings(name)
+	if findings.Has(model.Closed) {
 		c.add(Closed, "")
 	}
 	if s.unread != "" {
 		c.add(Differs, "the ConfigMap of ingress-nginx may protect or close this Ingress, but it was not read: "+s.unread)
 	}
-	hints := s.plan.Hints(name)
-	for _, problem := range s.plan.Problems(name) {
+	for _, f := range findings {
 		switch {
-		case c.Result != Closed && m.mayExist(problem):
-		case slices.Contains(hints, problem) || failsAlike.MatchString(problem):
-			c.add(Works, problem)
+		case c.Result != Closed && f.Code == model.BackendMissing && m.files != nil &&
+			m.files.ServiceElsewhere(f.Cause.Namespace, f.Cause.Name) != "":
+			m.Skip(f.Cause.Kind, f.Cause.ObjectName, installation.NotInFiles)
+		case f.Shared:
+			c.add(Works, f.Text)
 		default:
-			c.add(Differs, problem)
+			c.add(Differs, f.Text)
 		}
 	}
-}
-
-var (
-	missingService = regexp.MustCompile(`there is no Service ([\w-]+)/([\w-]+)`)
-	// failsAlike matches the problems that ingress-nginx has too: missing objects and flags, and paths that are taken.
-	failsAlike = regexp.MustCompile(`there is no (Service|Secret) |^Service \S+ has no TCP |no such ConfigMap|` +
-		`^Secret \S+ .*cannot be used|ssl-passthrough has no effect without|already belongs to the older Ingress|` +
-		`^the certificate in Secret \S+ is for `)
-)
-
-// mayExist reports whether a problem is only that the files lack a Service which is likely to exist elsewhere.
-func (m migrator) mayExist(problem string) bool {
-	found := missingService.FindStringSubmatch(problem)
-	if m.files == nil || found == nil || m.files.ServiceElsewhere(found[1], found[2]) == "" {
-		return false
-	}
-	m.Skip("Service", model.ServiceName{Namespace: found[1], Name: found[2]}, installation.NotInFiles)
-	return true
 }

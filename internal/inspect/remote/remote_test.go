@@ -95,8 +95,9 @@ func TestNamesEveryMissingRight(t *testing.T) {
 		return slices.Contains([]string{"nodes", "pods"}, r), nil,
 			apierrors.NewForbidden(schema.GroupResource{Resource: r}, "", nil)
 	})
-	if r, err := answer(t, client, explain.Query{To: "10.9.9.9:80"}); err != nil || !slices.ContainsFunc(r.NotChecked,
-		func(text string) bool { return strings.Contains(text, "pods in") && strings.Contains(text, "nodes in") }) {
+	if r, err := answer(t, client, explain.Query{To: "10.9.9.9:80"}); err != nil ||
+		!slices.ContainsFunc(r.NotChecked.Texts(),
+			func(text string) bool { return strings.Contains(text, "pods in") && strings.Contains(text, "nodes in") }) {
 		t.Errorf("got %q, %v; want pods and nodes named", r.NotChecked, err)
 	}
 }

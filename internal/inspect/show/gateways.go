@@ -88,7 +88,7 @@ func gatewayRule(r route.GatewayRule) GatewayRule {
 	rule := GatewayRule{r.Host, r.Requests(), r.Source.Kind, r.Source.ObjectName.String(), r.Index, route.Filters(r.Spec),
 		r.Spec.Problem, []Share{}, route.Target(r.Spec)}
 	for _, b := range r.Spec.Backends {
-		rule.Backends = append(rule.Backends, Share{b.Service.String(), b.Port, b.Weight, b.Problem})
+		rule.Backends = append(rule.Backends, Share{b.Service.String(), b.Port, b.Weight, b.Problem.OrZero().Text})
 	}
 	return rule
 }

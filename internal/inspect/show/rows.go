@@ -158,7 +158,7 @@ func services(s *model.Snapshot) []Service {
 		r := Service{
 			Service: svc.Name.String(), Type: svc.Type.String(), Headless: svc.Headless, ExternalName: svc.ExternalName,
 			ClusterIPs: svc.ClusterIPs,
-			Selector:   svc.Selector, Backends: []Backend{}, Warnings: svc.Warnings,
+			Selector:   svc.Selector, Backends: []Backend{}, Warnings: svc.Findings.Texts(),
 			AffinitySeconds:       int(svc.SessionAffinity.Seconds()),
 			InternalTrafficPolicy: svc.InternalTrafficPolicy.String(), ExternalTrafficPolicy: svc.ExternalTrafficPolicy.String(),
 		}
@@ -258,7 +258,7 @@ func routes(p *route.Plan, only model.ServiceName) Routes {
 		if !wanted(pool.Name) || pool.Name.Host != "" { // the route names a server that is no Service
 			continue
 		}
-		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), pool.Problem, []netip.AddrPort{}}
+		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), pool.Problem.OrZero().Text, []netip.AddrPort{}}
 		for _, b := range pool.Backends {
 			row.Backends = append(row.Backends, b.Addr)
 		}

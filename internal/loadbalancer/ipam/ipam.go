@@ -93,8 +93,8 @@ func Same(a, b *model.Service) bool {
 		return irrelevant(a) && irrelevant(b)
 	}
 	x, y := *a, *b
-	x.Slices, x.Shares, x.Warnings = nil, nil, nil
-	y.Slices, y.Shares, y.Warnings = nil, nil, nil
+	x.Slices, x.Shares, x.Findings = nil, nil, nil
+	y.Slices, y.Shares, y.Findings = nil, nil, nil
 	return reflect.DeepEqual(x, y)
 }
 

@@ -129,8 +129,8 @@ func checkAllocation(c *checker) {
 		s := &source.Service(&o).Service
 		for _, warning := range s.LoadBalancer.Unread {
 			// The other warnings are about annotations that have no effect without minato either.
-			if strings.HasPrefix(warning, "minato does not read") && balancing.Serves(s) {
-				services[warning] = append(services[warning], nameOf(&o))
+			if warning.Code == model.ForeignAnnotation && balancing.Serves(s) {
+				services[warning.Text] = append(services[warning.Text], nameOf(&o))
 			}
 		}
 	}

@@ -55,7 +55,7 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 	}
 	plan := route.New(s)
 	for _, i := range where(c.Ingresses, t.Serves) {
-		if name := source.NameOf(i); s.Ingress(name) != nil && plan.Closes(name) {
+		if name := source.NameOf(i); plan.Findings(name).Has(model.Closed) {
 			o.Closed = append(o.Closed, nameOf(i))
 		}
 	}

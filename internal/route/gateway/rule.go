@@ -60,7 +60,7 @@ func onlyGRPC(r table.Rule) *table.Rule {
 func backends(source model.ObjectRef, given []model.RouteBackend, g *model.Gateway) []table.Backend {
 	all := make([]table.Backend, len(given))
 	for i, b := range given {
-		if all[i] = (table.Backend{Weight: b.Weight, Source: source, Status: invalid}); b.Problem == "" {
+		if all[i] = (table.Backend{Weight: b.Weight, Source: source, Status: invalid}); b.Problem == nil {
 			all[i].Pool, all[i].Policy, all[i].Status = pool(b, g), b.Policy, 0
 		}
 	}
@@ -70,7 +70,7 @@ func backends(source model.ObjectRef, given []model.RouteBackend, g *model.Gatew
 // mirrors leaves out those whose backends are invalid, as the Gateway API demands.
 func mirrors(given []model.RouteMirror, g *model.Gateway) (all []table.Mirror) {
 	for _, m := range given {
-		if m.Backend.Problem == "" {
+		if m.Backend.Problem == nil {
 			all = append(all, table.Mirror{Pool: pool(m.Backend, g), Weight: m.Weight, Total: m.Total})
 		}
 	}

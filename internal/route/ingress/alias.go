@@ -57,7 +57,8 @@ func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(s
 	for _, i := range claims {
 		h.addTLS(i)
 		if hasRules(i, h.key) && i.AliasedHost() != by.AliasedHost() {
-			h.problem(i.Name, "the alias %s has no effect, because Ingress %s gives it to %s", h.name, by.Name, main.title())
+			h.note(i.Name, model.HostTaken.Findingf("the alias %s has no effect, because Ingress %s gives it to %s", h.name,
+				by.Name, main.title()))
 		}
 	}
 	if t := main.tls; t != nil && t.Certificate != nil && covers(t.Certificate, h.name) {

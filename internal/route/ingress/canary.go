@@ -11,8 +11,8 @@ import (
 // would take what belongs to somebody else.
 func (h *host) addCanary(i *model.Ingress) {
 	if i.Default != nil && len(i.Rules) == 0 && h.key == "" {
-		h.problem(i.Name, "this canary gets no requests, because it has only a default backend; give it and its main "+
-			"Ingress a rule for path /")
+		h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests, because it has only a default backend; "+
+			"give it and its main Ingress a rule for path /"))
 	}
 	for _, claimed := range i.Rules {
 		if hostKey(claimed.Host) != h.key {
@@ -27,13 +27,14 @@ func (h *host) addCanary(i *model.Ingress) {
 			main := h.same(wanted.Match)
 			switch {
 			case main == nil || main.Source.Namespace != i.Name.Namespace:
-				h.problem(i.Name, "this canary gets no requests for path %q of %s, because no main Ingress in its namespace "+
-					"has the same path", p.Path, h.title())
+				h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+
+					"Ingress in its namespace has the same path", p.Path, h.title()))
 			case len(main.Backends) > 1:
-				h.problem(i.Name, "path %q of %s already has the canary %s; delete one of the two", p.Path, h.title(),
-					main.Backends[1].Source.ObjectName)
+				h.note(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
+					p.Path, h.title(),
+					main.Backends[1].Source.ObjectName))
 			case main.Policy.Answer == nil:
-				h.split(main, i, poolName(i, p.Backend, main.Policy.Upstream))
+				h.split(main, i, PoolName(i, p.Backend, main.Policy.Upstream))
 			}
 		}
 	}

@@ -21,15 +21,17 @@ func (h *host) addTLS(i *model.Ingress) {
 	}
 	if c := t.Certificate; shown && c != nil && h.key != "" && !covers(c, h.name) {
 		tls.Certificate = nil
-		h.problem(i.Name, "the certificate in Secret %s is for %s, so the default certificate is used; create the Secret "+
-			"again with a certificate for %s", t.Secret, strings.Join(c.Names, ", "), h.title())
+		h.note(i.Name, model.CertificateUnused.Sharedf("the certificate in Secret %s is for %s, so the default "+
+			"certificate is used; create the Secret again with a certificate for %s", t.Secret, strings.Join(c.Names, ", "),
+			h.title()))
 	}
 	switch have := h.tls.For(i.Name.Namespace); {
 	case have == nil:
 		h.tls = h.tls.With(tls)
 	case shown && have.Secret != tls.Secret:
-		h.problem(i.Name, "the certificate of %s is that of the older %s; name the same Secret in both", h.title(),
-			have.Source)
+		h.note(i.Name, model.CertificateUnused.Findingf("the certificate of %s is that of the older %s; name the same "+
+			"Secret in both", h.title(),
+			have.Source))
 	}
 }
 

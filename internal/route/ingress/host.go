@@ -127,7 +127,8 @@ func (h *host) claimedRules(claims []*model.Ingress) (all []claimedRule) {
 	}
 	return slices.DeleteFunc(all, func(r claimedRule) bool {
 		if r.Alias && r.To == "" {
-			h.problem(r.ingress.Name, "the alias %s has no effect, because another Ingress has rules for this host", h.name)
+			h.note(r.ingress.Name, model.HostTaken.Findingf("the alias %s has no effect, because another Ingress has rules "+
+				"for this host", h.name))
 			return true
 		}
 		return r.Alias && named
@@ -151,7 +152,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 			problem = r.setBacktracking(h.backtracking <= pcre.MaxBacktracking)
 		}
 		if problem != "" {
-			h.problem(i.Name, "path %q of %s matches no request: %s", p.Path, h.title(), problem)
+			h.note(i.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s", p.Path, h.title(), problem))
 			continue
 		}
 		r.exempt()
@@ -164,11 +165,13 @@ func (h *host) claim(r *rule) {
 	switch have := h.add(r); {
 	case have == nil:
 	case have.Source == r.Source:
-		h.problem(r.of.Name, "%s path %q of %s appears twice, and the first one counts; delete the other", r.Type,
-			r.Written, h.title())
+		h.note(r.of.Name, model.PathTaken.Findingf("%s path %q of %s appears twice, and the first one counts; delete the "+
+			"other", r.Type,
+			r.Written, h.title()))
 	default:
-		h.problem(r.of.Name, "%s path %q of %s already belongs to the older %s; choose another host or path", r.Type,
-			r.Written, h.title(), have.Source)
+		h.note(r.of.Name, model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another host "+
+			"or path", r.Type,
+			r.Written, h.title(), have.Source).CausedBy(have.Source.Kind, have.Source.ObjectName))
 	}
 }
 
@@ -193,8 +196,9 @@ func (h *host) setDefault(r *rule) {
 	if h.byDefault == nil {
 		h.byDefault = r
 	} else if h.byDefault.of != r.of {
-		h.problem(r.of.Name, "the default backend of %s is that of the older %s; delete one of the two", h.title(),
-			h.byDefault.Source)
+		h.note(r.of.Name, model.PathTaken.Findingf("the default backend of %s is that of the older %s; delete one of the "+
+			"two", h.title(),
+			h.byDefault.Source))
 	}
 }
 

@@ -57,13 +57,14 @@ func (r *report) refuse(other *model.Ingress) {
 		what = "they and their protection have"
 	}
 	if len(r.refused) == 0 {
-		r.problem(r.owner, "Ingress %s of another namespace has rules for %s too; %s no effect, because the host "+
-			"belongs to this namespace", i, r.title(), what)
+		r.note(r.owner, model.HostTaken.Findingf("Ingress %s of another namespace has rules for %s too; %s no effect, "+
+			"because the host belongs to this namespace", i, r.title(), what))
 	}
 	r.refused = append(r.refused, i)
-	r.problem(i, "this Ingress gets no requests for %s, which belongs to namespace %s: Ingress %s is the oldest one with "+
-		"rules for it; choose another host, or let namespaces share hosts with --share-hosts", r.title(),
-		r.owner.Namespace, r.owner)
+	r.note(i, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to namespace %s: Ingress "+
+		"%s is the oldest one with rules for it; choose another host, or let namespaces share hosts with --share-hosts",
+		r.title(),
+		r.owner.Namespace, r.owner))
 }
 
 // classCertificate returns the default certificate of the class whose Ingress owns a host; nil if there is none.

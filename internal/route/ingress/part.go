@@ -124,8 +124,8 @@ func (r *rule) rank(age uint16) table.Rank {
 func (h *host) warnOfUnshared(all []*model.Ingress) {
 	for _, i := range all {
 		if i.Adopted && (i.Protection.Hosts || i.Server != model.ServerSettings{}) {
-			h.problem(i.Name, "unlike in ingress-nginx, its server-snippet and its settings for TLS do not count for the "+
-				"rules without a host of other namespaces; give the rules a host, or set --share-hosts")
+			h.note(i.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet and its settings for "+
+				"TLS do not count for the rules without a host of other namespaces; give the rules a host, or set --share-hosts"))
 		}
 	}
 }

@@ -16,8 +16,8 @@ func (h *host) addPassthrough(claims []*model.Ingress) {
 		switch root := h.find("/"); {
 		case root != nil && root.Policy.Answer != nil: // no backend: the host only redirects
 		case root == nil || h.name == "" || root.Type == model.PathRegex && root.Written != "/":
-			h.problem(i.Name, "annotation ssl-passthrough has no effect for %s, because it needs a host and a backend for "+
-				"path /; TLS ends at the proxy", h.title())
+			h.note(i.Name, model.SettingIgnored.Findingf("annotation ssl-passthrough has no effect for %s, because it needs "+
+				"a host and a backend for path /; TLS ends at the proxy", h.title()))
 		default:
 			h.passthrough = passthroughRule(root, h.all())
 		}

@@ -96,8 +96,8 @@ func (h *host) warnOfHidden() {
 					"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
 					"first; make the protected path the longer one", o.Written, o.Source, r.Written, r.Source,
 					h.title(), strings.TrimSuffix(path, "~"))
-				h.hint(r.of.Name, text)
-				h.hint(o.of.Name, text)
+				h.note(r.of.Name, model.PathTaken.Sharedf("%s", text))
+				h.note(o.of.Name, model.PathTaken.Sharedf("%s", text))
 				break
 			}
 		}

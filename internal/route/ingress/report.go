@@ -10,10 +10,8 @@ import (
 
 // Report is what the owner of an Ingress needs to know about its rules. Its lists may have duplicates.
 type Report struct {
-	Problems []string         // mistakes in the Ingress
-	Hints    []string         // the Problems that it has with ingress-nginx too
+	Findings model.Findings
 	Pools    []table.PoolName // that it needs; they can have problems of their own
-	Closed   bool             // some of its requests are refused, because minato cannot give their protection
 }
 
 // Report returns the report for an Ingress, which may be nil.
@@ -21,15 +19,14 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 	if i == nil {
 		return Report{}
 	}
-	out := Report{Problems: slices.Clone(i.Warnings), Hints: slices.Clone(i.Hints), Closed: i.Protection.Wanted()}
-	if i.Served && out.Closed {
-		out.Problems = append(out.Problems, closedReason(i.Protection, false))
+	out := Report{Findings: slices.Clone(i.Findings)}
+	if i.Served && i.Protection.Wanted() {
+		out.Findings.Add(model.Closed.Findingf("%s", closedReason(i.Protection, false)))
 	}
 	for key := range hostKeys(i) {
 		if host, _ := c.reports.Get(key); host != nil && host.byIngress[i.Name] != nil {
 			part := host.byIngress[i.Name]
-			out.Problems, out.Hints = append(out.Problems, part.Problems...), append(out.Hints, part.Hints...)
-			out.Pools, out.Closed = append(out.Pools, part.Pools...), out.Closed || part.Closed
+			out.Findings, out.Pools = append(out.Findings, part.Findings...), append(out.Pools, part.Pools...)
 		}
 	}
 	return out
@@ -91,24 +88,12 @@ func (r *report) part(i model.IngressName) *Report {
 	return r.byIngress[i]
 }
 
-func (r *report) problem(i model.IngressName, format string, v ...any) {
-	if part, text := r.part(i), fmt.Sprintf(format, v...); !slices.Contains(part.Problems, text) {
-		part.Problems = append(part.Problems, text)
-	}
-}
-
-// hint reports a problem that has the same result in ingress-nginx.
-func (r *report) hint(i model.IngressName, text string) {
-	part := r.part(i)
-	part.Hints = append(part.Hints, text)
-	r.problem(i, "%s", text)
-}
+func (r *report) note(i model.IngressName, f model.Finding) { r.part(i).Findings.Add(f) }
 
 // addRule records the pools of a finished rule, and whether it is closed.
 func (r *report) addRule(rule *table.Rule) {
 	if rule.Closed() { // by its own or another Ingress's annotations
-		r.problem(rule.Source.ObjectName, "%s", rule.ClosedBecause)
-		r.part(rule.Source.ObjectName).Closed = true
+		r.note(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.ClosedBecause))
 	}
 	for _, use := range rule.Pools() {
 		part := r.part(use.Source.ObjectName)

@@ -34,9 +34,9 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 		r.HSTS = hsts
 	}
 	if i.Policy.Answer == nil {
-		r.Backends = []table.Backend{{Pool: poolName(i, b, i.Policy.Upstream), Weight: 1, Source: r.Source}}
+		r.Backends = []table.Backend{{Pool: PoolName(i, b, i.Policy.Upstream), Weight: 1, Source: r.Source}}
 		if d := i.Policy.DefaultBackend; d.Service != "" {
-			r.ErrorPool = poolName(i, d, model.Upstream{})
+			r.ErrorPool = PoolName(i, d, model.Upstream{})
 		} else if len(i.Policy.Errors) > 0 && i.Controller != nil {
 			r.ErrorPool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}
 		}
@@ -51,10 +51,10 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 	return r
 }
 
-// poolName returns the name of the pool for a backend of an Ingress.
-func poolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.PoolName {
+// PoolName returns the name of the pool for a backend of an Ingress.
+func PoolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.PoolName {
 	return table.PoolName{Service: model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service}, Port: b.Port,
-		PortName: b.PortName, Upstream: u, NoExternalNames: i.NoExternalNames}
+		PortName: b.PortName, Upstream: u, NoExternalNames: i.NoExternalNames, TargetPorts: i.TargetPorts}
 }
 
 // setPath sets what the rule matches. It returns a problem if that can be nothing.

@@ -28,7 +28,8 @@ func (h *host) addSecurity(all []*model.Ingress) {
 		switch suites := i.Policy.TLS.Suites; {
 		case i.Canary != nil || suites == 0:
 		case h.handshake != nil && h.handshake.Suites != suites:
-			h.problem(i.Name, "annotation ssl-ciphers has no effect, because another namespace has older %s", h.title())
+			h.note(i.Name, model.SettingIgnored.Findingf("annotation ssl-ciphers has no effect, because another namespace "+
+				"has older %s", h.title()))
 		default:
 			t.Suites = cmp.Or(t.Suites, suites)
 		}
@@ -54,8 +55,8 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 			chosen, by = a, i
 		case a.Equal(*chosen):
 		case i.Adopted:
-			h.hint(i.Name, fmt.Sprintf("the annotations auth-tls-* have no effect for %s, because those of the older "+
-				"Ingress %s count for all its paths; write the same in both", h.title(), by.Name))
+			h.note(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
+				"the older Ingress %s count for all its paths; write the same in both", h.title(), by.Name))
 		default:
 			h.closeWhere(i, fmt.Sprintf("the older Ingress %s has other annotations auth-tls-* for this host", by.Name),
 				func(r *rule) bool {
@@ -74,8 +75,8 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 		return when == model.RedirectNever || when == model.RedirectTLSHosts && h.tls == nil
 	}
 	if chosen.Mode == model.ClientRequired && chosen.Subject == nil && slices.ContainsFunc(h.all(), plain) {
-		h.hint(by.Name, fmt.Sprintf("requests for %s over plain HTTP need no client certificate; add the host to "+
-			"spec.tls, and do not turn ssl-redirect off", h.title()))
+		h.note(by.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client certificate; add the "+
+			"host to spec.tls, and do not turn ssl-redirect off", h.title()))
 	}
 	return chosen
 }
@@ -107,8 +108,9 @@ func (h *host) secureBackends(all []*model.Ingress) {
 			continue
 		}
 		if b.Verify && b.Name == unnamedBackend {
-			h.hint(r.of.Name, "requests get error 502 unless the certificates of the backends are for the name "+
-				unnamedBackend+"; write their name into the annotation proxy-ssl-name")
+			h.note(r.of.Name, model.ValueInvalid.Sharedf("requests get error 502 unless the certificates of the backends are "+
+				"for the name "+
+				unnamedBackend+"; write their name into the annotation proxy-ssl-name"))
 		}
 		r.Backends = slices.Clone(r.Backends)
 		for n := range r.Backends {

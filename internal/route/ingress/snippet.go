@@ -46,8 +46,8 @@ func (h *host) addSnippets(rules []claimedRule) {
 		}
 		if key.own != nil && key.oldest != nil && r.of.Adopted {
 			key.own = nil
-			h.hint(r.of.Name, fmt.Sprintf("its server-snippet has no effect for %s, as in ingress-nginx, because the "+
-				"older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
+			h.note(r.of.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
+				"because the older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
 		}
 		if _, has := servers[key]; !has {
 			servers[key] = h.newServer(key, r.of)
@@ -115,8 +115,7 @@ func (h *host) reportClosed(i *model.Ingress, s *model.Snippet) {
 	const most = 10
 	reasons := s.ClosedParts()
 	for _, reason := range reasons[:min(len(reasons), most)] {
-		h.problem(i.Name, "%s", reason)
-		h.part(i.Name).Closed = true
+		h.note(i.Name, model.Closed.Findingf("%s", reason))
 	}
 }
 

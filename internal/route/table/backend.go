@@ -129,6 +129,7 @@ type PoolName struct {
 	Upstream model.Upstream
 	// NoExternalNames says that the Service may not have the type ExternalName.
 	NoExternalNames bool
+	TargetPorts     bool // the port may also be a targetPort; the first one of the Service that fits counts
 }
 
 // IsZero reports whether n names no pool.
@@ -168,7 +169,7 @@ func (n PoolName) Compare(o PoolName) int {
 		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.Connect, b.Connect), cmp.Compare(a.Read, b.Read),
 		model.CompareBool(n.NoExternalNames, o.NoExternalNames), model.CompareBool(a.ClusterIP, b.ClusterIP),
 		cmp.Compare(a.Send, b.Send), comparePointers(a.Trust, b.Trust), comparePointers(a.Client, b.Client),
-		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, o.Host))
+		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, o.Host), model.CompareBool(n.TargetPorts, o.TargetPorts))
 }
 
 // comparePointers gives an order that agrees with ==, which one by content would not.

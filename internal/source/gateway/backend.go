@@ -34,8 +34,8 @@ func (b *backends) resolve(rules []model.RouteRule) []model.RouteRule {
 		}
 		if r.Auth != nil {
 			r.Auth = new(*r.Auth)
-			if b.resolveOne(r.Auth, model.Upstream{}); r.Auth.Problem != "" {
-				r.Problem = cmp.Or(r.Problem, "the server of ExternalAuth cannot be asked: "+r.Auth.Problem)
+			if b.resolveOne(r.Auth, model.Upstream{}); r.Auth.Problem != nil {
+				r.Problem = cmp.Or(r.Problem, "the server of ExternalAuth cannot be asked: "+r.Auth.Problem.Text)
 			}
 		}
 		for k := range r.Mirrors {
@@ -52,7 +52,16 @@ func (b *backends) resolveOne(backend *model.RouteBackend, timeouts model.Upstre
 		p = b.chooseProtocol(backend, port)
 	}
 	if p != nil {
-		backend.Problem = p.message
+		code := model.BackendInvalid
+		switch v1.RouteConditionReason(p.reason) {
+		case v1.RouteReasonRefNotPermitted:
+			code = model.BackendNotPermitted
+		case v1.RouteReasonBackendNotFound:
+			if code = model.BackendMissing; b.Service(backend.Service) != nil {
+				code = model.BackendPortMissing
+			}
+		}
+		backend.Problem = new(code.Findingf("%s", p.message).CausedBy(backend.Kind, backend.Service))
 		b.unresolved.add(p)
 	}
 }
@@ -100,7 +109,7 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 	}
 	switch policy := b.policyFor(backend.Service, port.Name); {
 	case policy != nil && policy.problem != "":
-		backend.Problem = policy.problem // the policy's status reports it
+		backend.Problem = new(model.BackendInvalid.Findingf("%s", policy.problem)) // the policy's status reports it
 	case policy != nil:
 		u.Protocol, u.ServerName, u.Trust = model.HTTPS, policy.serverName, policy.trust
 		if http2 {

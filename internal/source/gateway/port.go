@@ -80,7 +80,7 @@ func (j *join) shares(l model.ListenerRef) (all []model.Share) {
 		}
 		for _, rule := range r.Rules {
 			for _, b := range rule.Backends {
-				if b.Problem != "" || rule.Problem != "" {
+				if b.Problem != nil || rule.Problem != "" {
 					b.Service, b.Port = model.ServiceName{}, 0
 				}
 				all = append(all, model.Share{Service: b.Service, Port: b.Port, Weight: b.Weight})

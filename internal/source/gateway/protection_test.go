@@ -32,7 +32,7 @@ func closedParts(s *model.Snapshot) string {
 	}
 	for r := range s.GatewayAPI.Routes.Values() {
 		for _, rule := range r.Rules {
-			if rule.Problem+rule.Backends[0].Problem != "" {
+			if rule.Problem != "" || rule.Backends[0].Problem != nil {
 				all = append(all, rule.Name)
 			}
 		}

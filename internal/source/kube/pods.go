@@ -38,6 +38,7 @@ type Pods struct {
 	slices   map[string]map[string]string
 	podless  map[string][]model.Pod
 	unread   []string
+	refused  []string // their resources
 	err      error
 }
 
@@ -63,10 +64,13 @@ func (p *Pods) failed(err error, resource, namespace string) bool {
 	case !apierrors.IsForbidden(err):
 		p.err = errors.Join(p.err, fmt.Errorf("list %s: %w", what, err))
 	case !slices.Contains(p.unread, what):
-		p.unread = append(p.unread, what)
+		p.unread, p.refused = append(p.unread, what), append(p.refused, resource)
 	}
 	return true
 }
+
+// Refused reports whether the account has lacked the right to list a resource.
+func (p *Pods) Refused(resource string) bool { return slices.Contains(p.refused, resource) }
 
 // Scope words the objects that a list asks for.
 func Scope(resource, namespace string) string {

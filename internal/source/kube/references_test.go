@@ -125,7 +125,7 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 	for resource, said := range map[string]func(*model.Ingress) []string{
 		"secrets":    func(i *model.Ingress) []string { return i.Protection.Annotations },
-		"configmaps": func(i *model.Ingress) []string { return i.Warnings },
+		"configmaps": func(i *model.Ingress) []string { return i.Findings.Texts() },
 	} {
 		t.Run(resource, func(t *testing.T) {
 			client := fake.NewClientset(node1, namespace, users, frames, class, site)
@@ -166,7 +166,9 @@ func TestCertificatesOfAnotherTypeAreReadByName(t *testing.T) {
 		problem func(*model.Snapshot) string
 	}{
 		"an Ingress": {[]runtime.Object{i}, model.IngressPolicy{},
-			func(s *model.Snapshot) string { return strings.Join(s.Ingress(source.NameOf(i)).Warnings, "; ") }},
+			func(s *model.Snapshot) string {
+				return strings.Join(s.Ingress(source.NameOf(i)).Findings.Texts(), "; ")
+			}},
 		"the administrator": {nil, model.IngressPolicy{DefaultCertificate: name},
 			func(s *model.Snapshot) string { return s.DefaultCertificateProblem }},
 	} {

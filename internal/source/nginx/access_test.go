@@ -65,14 +65,14 @@ func TestOddValuesOfProtection(t *testing.T) {
 	} {
 		s := readPairs(c.pairs...)
 		got := strings.Join(s.Policy.Attributes(), " ")
-		if len(s.Problems) > 0 {
+		if len(s.Findings) > 0 {
 			got += "!"
 		}
 		if len(s.Closed) > 0 {
 			got = closed
 		}
 		if got != c.want || len(s.Read) != len(c.pairs)/2 {
-			t.Errorf("%q: %q, want %q; read %v, problems %q, closed %q", c.pairs, got, c.want, s.Read, s.Problems, s.Closed)
+			t.Errorf("%q: %q, want %q; read %v, problems %q, closed %q", c.pairs, got, c.want, s.Read, s.Findings, s.Closed)
 		}
 	}
 }
@@ -100,8 +100,8 @@ func TestOnlyOneListIsExemptFromLimits(t *testing.T) {
 // TestAnInvalidLimitIsADifference: ingress-nginx rejects the whole Ingress, so the result is not the same.
 func TestAnInvalidLimitIsADifference(t *testing.T) {
 	for _, name := range []string{"limit-rps", "limit-rpm", "limit-connections"} {
-		if s := readPairs(name, "5/s"); len(s.Problems) != 1 || len(s.Hints) != 0 {
-			t.Errorf("%s: problems %q, hints %q", name, s.Problems, s.Hints)
+		if s := readPairs(name, "5/s"); len(s.Findings) != 1 || s.Findings[0].Shared {
+			t.Errorf("%s: %#v", name, s.Findings)
 		}
 	}
 }

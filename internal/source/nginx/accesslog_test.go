@@ -19,7 +19,7 @@ func TestKeysForTheAccessLogWorkOrAreReported(t *testing.T) {
 		{"skip-access-log-urls", "~(", "${remote_addr} - ", "is not a regular expression"},
 	} {
 		g := ReadInstallation(Installation{Data: map[string]string{c.key: c.value}})
-		format, problems := "off", strings.Join(g.Problems, "\n")
+		format, problems := "off", strings.Join(g.Findings.Texts(), "\n")
 		if g.Log != nil {
 			format = g.Log.Format.String()
 		}

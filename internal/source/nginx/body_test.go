@@ -48,7 +48,7 @@ func TestProxying(t *testing.T) {
 			annotations[Prefix+name] = value
 		}
 		s := ReadFor(c.class, "default", annotations)
-		got, problems := strings.Join(s.Policy.Attributes(), " "), strings.Join(s.Problems, "\n")
+		got, problems := strings.Join(s.Policy.Attributes(), " "), strings.Join(s.Findings.Texts(), "\n")
 		if p := s.Policy.Proxying; p.Buffer {
 			got = strings.TrimSpace(fmt.Sprint("buffer=", p.BufferMemory, " ", got))
 		}
@@ -61,7 +61,7 @@ func TestProxying(t *testing.T) {
 func TestInvalidKeysForCompressionAndRedirectsAreReported(t *testing.T) {
 	g := ReadInstallation(Installation{Data: map[string]string{"use-gzip": "true", "gzip-level": "12",
 		"gzip-disable": `MSIE(?!.*SV1)`, "http-redirect-code": "303"}})
-	if c := g.Compression; len(g.Problems) != 3 || c.Gzip.Level != 1 || c.NoGzip != nil || g.RedirectCode() != 308 {
-		t.Errorf("%+v, status %d, problems %q", c, g.RedirectCode(), g.Problems)
+	if c := g.Compression; len(g.Findings) != 3 || c.Gzip.Level != 1 || c.NoGzip != nil || g.RedirectCode() != 308 {
+		t.Errorf("%+v, status %d, problems %q", c, g.RedirectCode(), g.Findings)
 	}
 }

@@ -100,7 +100,7 @@ func ReadInstallation(in Installation) *Global {
 	g.readFlags(in.Flags)
 	g.readKeys(keys)
 	g.named = nil
-	g.Problems, g.Hints = append(g.Problems, keys.Problems...), append(g.Hints, keys.Hints...)
+	g.Findings.Add(keys.Findings...)
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		value := strings.TrimSpace(data[key])
 		switch on, _ := strconv.ParseBool(value); {
@@ -156,11 +156,8 @@ func (g *Global) namedMap(by string, name model.ObjectName) (data map[string]str
 	}
 	data, problem, refused := g.named(name)
 	if problem != "" {
-		g.Problems = append(g.Problems, fmt.Sprintf("%s has no effect, because ConfigMap %s cannot be used: %s", by, name,
-			problem))
-		if !refused { // ingress-nginx goes on without it too
-			g.Hints = append(g.Hints, g.Problems[len(g.Problems)-1])
-		}
+		g.Findings.Add(model.ConfigMapUnusable.Findingf("%s has no effect, because ConfigMap %s cannot be used: %s", by, name,
+			problem).SharedIf(!refused)) // ingress-nginx goes on without it too
 	}
 	return data, refused
 }
@@ -176,7 +173,7 @@ func (g *Global) ignore(key, value string) {
 		g.Ignored = append(g.Ignored, key)
 		return
 	}
-	g.Problems = append(g.Problems, fmt.Sprintf("key %s of %s has no effect, because minato does not support it", key,
+	g.Findings.Add(model.SettingIgnored.Findingf("key %s of %s has no effect, because minato does not support it", key,
 		g.title()))
 }
 

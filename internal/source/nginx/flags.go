@@ -97,12 +97,12 @@ func (g *Global) readFlags(args []string) {
 		case ProcessFlag(name), value == "", name == "update-status" && value == "true":
 		case value == "false" && name != "update-status" && listed(switches, name):
 		default:
-			g.Problems = append(g.Problems, fmt.Sprintf("flag --%s of ingress-nginx has no effect", name))
+			g.Findings.Add(model.SettingIgnored.Findingf("flag --%s of ingress-nginx has no effect", name))
 		}
 		if err != nil && flag.Name == "disable-catch-all" {
 			g.Closed.All = append(g.Closed.All, "--"+flag.Name+" (write true or false)")
 		} else if err != nil {
-			g.Problems = append(g.Problems, fmt.Sprintf("flag --%s of ingress-nginx has no effect: %v", flag.Name, err))
+			g.Findings.Add(model.ValueInvalid.Findingf("flag --%s of ingress-nginx has no effect: %v", flag.Name, err))
 		}
 	}
 	m.NoHosts, f.NoValidation = !perHost, !validates

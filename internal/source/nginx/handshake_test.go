@@ -62,7 +62,7 @@ func TestKeysAboutTLS(t *testing.T) {
 		{"ssl-dh-param", "default/dh", is{}, "ssl-dh-param"},
 	} {
 		g := ReadConfigMap(model.ObjectName{Name: "m"}, map[string]string{c.key: c.value})
-		said := strings.Join(slices.Concat(g.Problems, g.Ignored, g.Closed.All), " ")
+		said := strings.Join(slices.Concat(g.Findings.Texts(), g.Ignored, g.Closed.All), " ")
 		if !reflect.DeepEqual(g.TLS.Handshake, c.want) || !strings.Contains(said, c.says) || c.says == "" && said != "" {
 			t.Errorf("%s %q: %+v, %q", c.key, c.value, g.TLS.Handshake, said)
 		}

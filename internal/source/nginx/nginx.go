@@ -44,8 +44,7 @@ type Settings struct {
 	Server      *model.Snippet // the server-snippet; nil: none
 	// HeaderMap is a ConfigMap with more headers for responses; the zero value if there is none.
 	HeaderMap model.ObjectName
-	Problems  []string        // worded for the owner of the Ingress
-	Hints     []string        // the Problems that ingress-nginx has too, with the same result
+	Findings  model.Findings  // worded for the owner of the Ingress
 	Read      map[string]bool // names of the annotations that are dealt with
 }
 
@@ -140,13 +139,13 @@ func (r *reader) problem(name, format string, v ...any) {
 	} else if r.class != nil && r.annotations[Prefix+name] == "" {
 		what = "key " + name + " of " + r.class.title()
 	}
-	r.Problems = append(r.Problems, fmt.Sprintf("%s is %q: ", what, value)+fmt.Sprintf(format, v...))
+	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s is %q: %s", what, value, fmt.Sprintf(format, v...)))
 }
 
 // hint reports a problem that has the same result in ingress-nginx.
 func (r *reader) hint(name, format string, v ...any) {
 	r.problem(name, format, v...)
-	r.Hints = append(r.Hints, r.Problems[len(r.Problems)-1])
+	r.Findings[len(r.Findings)-1].Shared = true
 }
 
 // close refuses all requests, because the protection by an annotation cannot be given.

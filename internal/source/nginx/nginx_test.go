@@ -267,18 +267,18 @@ func TestAnnotations(t *testing.T) {
 			t.Errorf("without %s: %v, want %v", c.name, got, c.absent)
 		}
 		set[Prefix+c.name] = c.valid
-		if s := Read("default", set); c.get(s) != c.want || len(s.Problems)+len(s.Closed) > 0 || !s.Read[Prefix+c.name] {
-			t.Errorf("%s %q: %v, want %v; problems %q %q", c.name, c.valid, c.get(s), c.want, s.Problems, s.Closed)
+		if s := Read("default", set); c.get(s) != c.want || len(s.Findings)+len(s.Closed) > 0 || !s.Read[Prefix+c.name] {
+			t.Errorf("%s %q: %v, want %v; problems %q %q", c.name, c.valid, c.get(s), c.want, s.Findings, s.Closed)
 		}
 		if set[Prefix+c.name] = c.invalid; c.invalid == "" {
 			continue
 		}
 		s := Read("default", set)
-		if c.closed != (len(s.Closed) > 0) || !c.closed && (len(s.Problems) == 0 || c.get(s) != c.absent) &&
+		if c.closed != (len(s.Closed) > 0) || !c.closed && (len(s.Findings) == 0 || c.get(s) != c.absent) &&
 			!strings.HasPrefix(c.name, "session-cookie-") && c.name != "cors-allow-origin" {
-			t.Errorf("%s %q: %v, problems %q, closed %q", c.name, c.invalid, c.get(s), s.Problems, s.Closed)
+			t.Errorf("%s %q: %v, problems %q, closed %q", c.name, c.invalid, c.get(s), s.Findings, s.Closed)
 		}
-		if len(s.Problems)+len(s.Closed) == 0 {
+		if len(s.Findings)+len(s.Closed) == 0 {
 			t.Errorf("%s %q: nobody is told", c.name, c.invalid)
 		}
 	}
@@ -290,8 +290,8 @@ func TestOrigins(t *testing.T) {
 		"https://a.example.com, b.example.com": "https://a.example.com", "https://a.example.com/": "*", "$http_origin": "*",
 	} {
 		s := Read("default", map[string]string{Prefix + "enable-cors": "true", Prefix + "cors-allow-origin": value})
-		if got := strings.Join(s.Policy.CORS.Origins, " "); got != want || len(s.Problems) != 1 {
-			t.Errorf("%q: %q, want %q; problems %q", value, got, want, s.Problems)
+		if got := strings.Join(s.Policy.CORS.Origins, " "); got != want || len(s.Findings) != 1 {
+			t.Errorf("%q: %q, want %q; problems %q", value, got, want, s.Findings)
 		}
 	}
 }
@@ -305,8 +305,8 @@ func TestSatisfiedAnnotations(t *testing.T) {
 		"preserve-trailing-slash": "true", "auth-cache-key": "$remote_user", "proxy-ssl-verify": "off",
 		"disable-proxy-intercept-errors": "true",
 	} {
-		if s := Read("default", map[string]string{Prefix + name: value}); !s.Read[Prefix+name] || len(s.Problems) > 0 {
-			t.Errorf("%s %q: read %t, problems %q", name, value, s.Read[Prefix+name], s.Problems)
+		if s := Read("default", map[string]string{Prefix + name: value}); !s.Read[Prefix+name] || len(s.Findings) > 0 {
+			t.Errorf("%s %q: read %t, problems %q", name, value, s.Read[Prefix+name], s.Findings)
 		}
 	}
 }
@@ -395,9 +395,9 @@ func TestSignInWithAnAnswer(t *testing.T) {
 		Prefix + "auth-signin":  "https://vouch.example.com/login?url=$request_uri&error=$auth_resp_err",
 		Prefix + "auth-snippet": "auth_request_set $auth_resp_err $upstream_http_x_vouch_err;",
 	})
-	if a := s.Policy.Access; a == nil || len(s.Closed)+len(s.Problems) > 0 ||
+	if a := s.Policy.Access; a == nil || len(s.Closed)+len(s.Findings) > 0 ||
 		!strings.Contains(a.External.SignIn.String(), "&error=${upstream_http_x_vouch_err}") {
-		t.Errorf("%+v, closed %q, problems %q", a, s.Closed, s.Problems)
+		t.Errorf("%+v, closed %q, problems %q", a, s.Closed, s.Findings)
 	}
 }
 

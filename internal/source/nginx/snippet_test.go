@@ -34,8 +34,8 @@ func TestDirectivesWithAFieldInThePolicy(t *testing.T) {
 		{"expires -1;", "ssl-redirect", "true", seconds, "-1"},
 	} {
 		s := Read("default", map[string]string{Prefix + "configuration-snippet": c.snippet, Prefix + c.annotation: c.value})
-		if got := c.get(s.Policy); got != c.want || len(s.Closed)+len(s.Problems) > 0 {
-			t.Errorf("%s: %q, want %q; closed %q, problems %q", c.snippet, got, c.want, s.Closed, s.Problems)
+		if got := c.get(s.Policy); got != c.want || len(s.Closed)+len(s.Findings) > 0 {
+			t.Errorf("%s: %q, want %q; closed %q, problems %q", c.snippet, got, c.want, s.Closed, s.Findings)
 		}
 	}
 }

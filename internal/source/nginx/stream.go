@@ -17,8 +17,7 @@ import (
 // Streams is what a ConfigMap such as tcp-services asks for.
 type Streams struct {
 	All      []model.Stream // by port
-	Problems []string       // entries that are left out, worded for the administrator
-	Hints    []string       // the Problems of entries that ingress-nginx leaves out too
+	Findings model.Findings // entries that are left out, worded for the administrator
 }
 
 // ReadStreams reads the ConfigMap of --tcp-services-configmap or --udp-services-configmap. Its keys are ports, and its
@@ -39,10 +38,8 @@ func ReadStreams(name model.ObjectName, protocol model.Protocol, data map[string
 			out.All = append(out.All, s)
 			continue
 		}
-		problem := fmt.Sprintf("key %.20s of ConfigMap %s has no effect: %v", key, name, err)
-		if out.Problems = append(out.Problems, problem); upstreamToo {
-			out.Hints = append(out.Hints, problem)
-		}
+		problem := model.ValueInvalid.Findingf("key %.20s of ConfigMap %s has no effect: %v", key, name, err)
+		out.Findings = append(out.Findings, problem.SharedIf(upstreamToo))
 	}
 	slices.SortFunc(out.All, model.Stream.Compare)
 	return out
@@ -89,8 +86,7 @@ func (g *Global) readStreams(keys *reader) {
 	read := func(protocol model.Protocol, name model.ObjectName) {
 		data, _ := g.namedMap(fmt.Sprintf("flag --%s-services-configmap", protocol), name)
 		s := ReadStreams(name, protocol, data)
-		g.Streams, g.Problems = append(g.Streams, s.All...), append(g.Problems, s.Problems...)
-		g.Hints = append(g.Hints, s.Hints...)
+		g.Streams, g.Findings = append(g.Streams, s.All...), append(g.Findings, s.Findings...)
 	}
 	read(model.TCP, g.Flags.TCPServices)
 	read(model.UDP, g.Flags.UDPServices)

@@ -52,7 +52,7 @@ func (p plans) next(s *model.Snapshot) model.Planner {
 	routes := p.routes.Next(s)
 	p.routes.Withdraw(routes)
 	for _, c := range changes.Ingresses {
-		routes.Problems(c.Name)
+		routes.Findings(c.Name)
 	}
 	announcements := p.announce.Next(s)
 	if s.Node != nil && len(announce.PeersOf(s, s.Node.Name)) > 0 {

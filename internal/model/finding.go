@@ -1,0 +1,101 @@
+package model
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Finding is something that a user should know about the object or the answer that has it. The code that makes a
+// decision makes its Finding. Other code decides by Code, Cause and Shared, and never by Text. It is comparable.
+type Finding struct {
+	Code  Code
+	Cause ObjectRef // such as the missing Service or the older Ingress; may be zero
+	// Shared says that the program which minato replaces has the same result. It is false unless the maker knows better,
+	// so a new problem counts as a difference.
+	Shared bool
+	Text   string
+}
+
+// FormatText makes the text of every Finding. A test replaces it, to prove that no decision depends on a wording.
+var FormatText = fmt.Sprintf
+
+// Findingf returns a Finding with this code.
+func (c Code) Findingf(format string, v ...any) Finding {
+	if false {
+		_ = fmt.Sprintf(format, v...) // lets go vet check the callers
+	}
+	return Finding{Code: c, Text: FormatText(format, v...)}
+}
+
+// Sharedf returns a Finding that is Shared.
+func (c Code) Sharedf(format string, v ...any) Finding {
+	return c.Findingf(format, v...).SharedIf(true)
+}
+
+// Each returns a Finding with this code for each text.
+func (c Code) Each(texts ...string) (all Findings) {
+	for _, text := range texts {
+		all = append(all, c.Findingf("%s", text))
+	}
+	return all
+}
+
+// SharedIf sets Shared.
+func (f Finding) SharedIf(shared bool) Finding {
+	f.Shared = shared
+	return f
+}
+
+// CausedBy sets Cause.
+func (f Finding) CausedBy(kind string, name ObjectName) Finding {
+	f.Cause = ObjectRef{Kind: kind, ObjectName: name}
+	return f
+}
+
+// Is reports whether f has a code. f may be nil.
+func (f *Finding) Is(c Code) bool { return f != nil && f.Code == c }
+
+// OrZero returns the zero value for nil.
+func (f *Finding) OrZero() Finding {
+	if f == nil {
+		return Finding{}
+	}
+	return *f
+}
+
+func (f Finding) String() string { return f.Text }
+
+// MarshalText leaves only the text, because the released JSON has lists of sentences.
+func (f Finding) MarshalText() ([]byte, error) { return []byte(f.Text), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (f *Finding) UnmarshalText(text []byte) error {
+	*f = Finding{Text: string(text)}
+	return nil
+}
+
+// Findings is a list that snapshots may share.
+type Findings []Finding
+
+// Add appends the findings that the list lacks. It leaves a shared list unchanged.
+func (all *Findings) Add(more ...Finding) {
+	*all = slices.Clip(*all)
+	for _, f := range more {
+		if !slices.Contains(*all, f) {
+			*all = append(*all, f)
+		}
+	}
+}
+
+// Has reports whether one of the findings has a code.
+func (all Findings) Has(c Code) bool {
+	return slices.ContainsFunc(all, func(f Finding) bool { return f.Code == c })
+}
+
+// Texts returns the sentences.
+func (all Findings) Texts() (texts []string) {
+	for _, f := range all {
+		texts = append(texts, f.Text)
+	}
+	return texts
+}
