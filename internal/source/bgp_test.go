@@ -48,7 +48,11 @@ func withBGP(t *testing.T, kind, spec string) *source.Builder {
 		batch.Pools.Replace(nil)
 		batch.Rivals.Replace(nil)
 		noCustomPools(batch)
-		batch.ReplaceBGP([]*source.BGPObject{source.ReadBGP(&u)}, nil)
+		for _, k := range source.BGPKinds() {
+			if k.Name == kind {
+				k.Objects(batch).Set(source.ReadBGP(&u))
+			}
+		}
 	})
 	return b
 }

@@ -93,7 +93,7 @@ func (c *customPools) joinPeers(b *Batch, all []*BGPObject) {
 	}
 	slices.SortStableFunc(named, byAge)
 	secrets := b.BGPSecrets.all()
-	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).NamesSecret)
+	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).namesSecret)
 	for _, o := range named {
 		if lack := cmp.Or(c.addPassword(&o.peer, secrets, b), c.addProfile(&o.peer)); lack != "" {
 			last, known := before[o.peer.Name]

@@ -4,47 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	strictjson "sigs.k8s.io/json"
 
 	"minato/internal/model"
 )
-
-// BGPKind is one of MetalLB's custom resources for BGP.
-type BGPKind struct {
-	Name, Resource string
-	Versions       []string // the best one first
-	Objects        func(*Batch) *Objects[*BGPObject]
-}
-
-// BGPKinds returns the kinds that ReadBGP converts. The first one is BGPAdvertisement.
-func BGPKinds() []BGPKind {
-	return []BGPKind{
-		{"BGPAdvertisement", "bgpadvertisements", []string{"v1beta1"},
-			func(b *Batch) *Objects[*BGPObject] { return &b.BGPAdvertisements }},
-		{"BGPPeer", "bgppeers", []string{"v1beta2", "v1beta1"}, func(b *Batch) *Objects[*BGPObject] { return &b.BGPPeers }},
-		{"BFDProfile", "bfdprofiles", []string{"v1beta1"}, func(b *Batch) *Objects[*BGPObject] { return &b.BFDProfiles }},
-		{"Community", "communities", []string{"v1beta1"}, func(b *Batch) *Objects[*BGPObject] { return &b.Communities }},
-	}
-}
-
-// In names the kind in a version.
-func (k BGPKind) In(version string) schema.GroupVersionResource {
-	return schema.GroupVersionResource{Group: "metallb.io", Version: version, Resource: k.Resource}
-}
-
-// IsBGP reports whether ReadBGP converts objects of a type.
-func IsBGP(apiVersion, kind string) bool {
-	version, ok := strings.CutPrefix(apiVersion, "metallb.io/")
-	return ok && slices.ContainsFunc(BGPKinds(),
-		func(k BGPKind) bool { return k.Name == kind && slices.Contains(k.Versions, version) })
-}
 
 // BGPObject is an object of one of the BGPKinds on its own: without the objects that it names.
 type BGPObject struct {
@@ -65,11 +32,8 @@ type BGPObject struct {
 func (o *BGPObject) config() (model.ConfigObject, error) { return o.object, o.err }
 func (o *BGPObject) name() model.ObjectName              { return o.object.Name }
 
-// Misfit returns an error if the object has a field that is unknown or has the wrong type.
-func (o *BGPObject) Misfit() error { return o.misfit }
-
-// NamesSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be read.
-func (o *BGPObject) NamesSecret() bool { return o.peer.secret != "" }
+// namesSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be read.
+func (o *BGPObject) namesSecret() bool { return o.peer.secret != "" }
 
 func (o *BGPObject) notef(format string, v ...any) {
 	o.unserved = append(o.unserved, fmt.Sprintf(format, v...))
@@ -152,12 +116,4 @@ func BGPSecretOf(o *corev1.Secret) (s BGPSecret, ok bool) {
 	password, found := o.Data[corev1.BasicAuthPasswordKey]
 	password = password[:min(len(password), maxBGPPassword+1)]
 	return BGPSecret{NameOf(o), model.Password(password), found}, o.Type == corev1.SecretTypeBasicAuth
-}
-
-// ReplaceBGP makes its arguments the complete lists of all BGPKinds, and of their Secrets.
-func (b *Batch) ReplaceBGP(all []*BGPObject, secrets []BGPSecret) {
-	for _, k := range BGPKinds() {
-		k.Objects(b).Replace(slices.DeleteFunc(slices.Clone(all), func(o *BGPObject) bool { return o.object.Kind != k.Name }))
-	}
-	b.BGPSecrets.Replace(secrets)
 }

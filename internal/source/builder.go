@@ -5,14 +5,17 @@
 // that changes something. The work is proportional to the change: an unchanged Service stays the same pointer, and an
 // unchanged EndpointSlice is shared. API objects are not kept.
 //
-// It does no I/O: package source/kube lists and watches, package source/file reads files. It does not decide which
-// backends are used (model.Select does) and it writes nothing back to the API.
+// It opens no connection or file. The table of Inputs says which objects a snapshot needs: package source/kube watches
+// them, and Load asks a Reader for them once. It does not decide which backends are used (model.Select does) and it
+// writes nothing back to the API.
 //
 // An object whose conversion or plan panics is set aside: the snapshots list it, and have a stand-in in its place.
 //
 // The files, in reading order:
 //
 //	builder.go       publishes snapshots
+//	inputs.go        the table of all that is read, with input.go (its columns) and kind.go
+//	load.go          reads the table once, from a Reader (reader.go)
 //	objects.go       the objects of each kind, and which of them have changed
 //	world.go         joins Services and EndpointSlices, and writes the changes into a snapshot
 //	reading.go       sets aside objects whose conversion panics; isolate.go those whose plans panic

@@ -13,6 +13,9 @@ const (
 	DNSConfigCustomName = "coredns-custom"
 )
 
+// RKE2DNSConfigName is RKE2's name for DNSConfigName. Commands look there too, but minato's own DNS does not.
+const RKE2DNSConfigName = "rke2-coredns-rke2-coredns"
+
 var (
 	mainDNSConfig   = model.ObjectName{Namespace: DNSConfigNamespace, Name: DNSConfigName}
 	customDNSConfig = model.ObjectName{Namespace: DNSConfigNamespace, Name: DNSConfigCustomName}

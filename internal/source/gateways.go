@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"maps"
 	"slices"
 
@@ -24,6 +25,18 @@ func ReadGateway(u *unstructured.Unstructured) (*gateway.Object, error) {
 		kind, _ := demanded(key, value)
 		return kind == demandPaths || kind == demandHosts
 	})
+}
+
+// readGatewayInput ignores an object that does not fit the types. It comes from a definition that is not upstream's.
+func readGatewayInput(u *unstructured.Unstructured) (_ *gateway.Object, misfit error) {
+	switch o, err := ReadGateway(u); {
+	case err != nil:
+		return nil, err
+	case o.Unknown != "":
+		return o, errors.New(o.Unknown)
+	default:
+		return o, nil
+	}
 }
 
 func newGatewayObjects() GatewayObjects {

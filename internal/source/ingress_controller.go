@@ -27,30 +27,16 @@ const (
 		"that flag the value none"
 )
 
-// ConfigMapQuery selects ConfigMaps. Empty fields select all.
-type ConfigMapQuery struct{ Namespace, Name, Label, Value string }
-
-// Matches reports whether the query selects a ConfigMap.
-func (q ConfigMapQuery) Matches(m *ControllerMap) bool {
-	return (q.Namespace == "" || q.Namespace == m.Name.Namespace) && (q.Name == "" || q.Name == m.Name.Name) &&
-		(q.Label == "" || m.labels[q.Label] == q.Value)
-}
-
-// Select returns the ConfigMaps that match.
-func (q ConfigMapQuery) Select(all []*ControllerMap) []*ControllerMap {
-	return slices.DeleteFunc(slices.Clone(all), func(m *ControllerMap) bool { return !q.Matches(m) })
-}
-
 // search finds the ConfigMaps of the usual installations.
-var search = []ConfigMapQuery{
+var search = []Query{
 	{Namespace: standardConfigMap.Namespace}, {Name: standardConfigMap.Name},
-	{Label: "app.kubernetes.io/name", Value: "ingress-nginx"},
-	{Label: "app.kubernetes.io/component", Value: "controller"}, // charts under other names, such as that of RKE2
+	{Labels: "app.kubernetes.io/name=ingress-nginx"},
+	{Labels: "app.kubernetes.io/component=controller"}, // charts under other names, such as that of RKE2
 	{Namespace: "ingress", Name: "nginx-load-balancer-microk8s-conf"},
 }
 
 // ControllerQueries returns the lists of ConfigMaps that the classes which are taken over need.
-func (p Policy) ControllerQueries() (all []ConfigMapQuery) {
+func (p Policy) ControllerQueries() (all []Query) {
 	classes := p.TakenOver()
 	if p.AdoptAll {
 		classes = append(slices.Sorted(maps.Keys(p.ConfigMaps())), "")
@@ -65,14 +51,14 @@ func (p Policy) ControllerQueries() (all []ConfigMapQuery) {
 	return all
 }
 
-func (p Policy) queriesOf(class string) []ConfigMapQuery {
+func (p Policy) queriesOf(class string) []Query {
 	switch name, named := p.ConfigMapOf(class); {
 	case !named:
 		return search
 	case impossible(name): // also "none"
 		return nil
 	default:
-		return []ConfigMapQuery{{Namespace: name.Namespace, Name: name.Name}}
+		return []Query{Named(name)}
 	}
 }
 
@@ -91,7 +77,7 @@ func ControllerConfig(o *corev1.ConfigMap) *ControllerMap {
 
 // controllers has what is known about the controllers whose classes are taken over.
 type controllers struct {
-	lists   map[ConfigMapQuery]*Objects[*ControllerMap]
+	lists   map[Query]*Objects[*ControllerMap]
 	read    bool                     // all lists
 	byClass map[string]controller    // until a list or a class changes
 	before  map[string]controller    // byClass before that change
@@ -108,10 +94,10 @@ type controller struct {
 }
 
 // ControllerMaps returns the ConfigMaps of one of the Policy's ControllerQueries.
-func (b *Batch) ControllerMaps(q ConfigMapQuery) *Objects[*ControllerMap] {
+func (b *Batch) ControllerMaps(q Query) *Objects[*ControllerMap] {
 	c := &b.controllers
 	if c.lists == nil {
-		c.lists = map[ConfigMapQuery]*Objects[*ControllerMap]{}
+		c.lists = map[Query]*Objects[*ControllerMap]{}
 	}
 	if c.lists[q] == nil {
 		list := objects(func(m *ControllerMap) model.ObjectName { return m.Name })
@@ -120,16 +106,14 @@ func (b *Batch) ControllerMaps(q ConfigMapQuery) *Objects[*ControllerMap] {
 	return c.lists[q]
 }
 
-// RefuseControllerMaps records that the list of a query may not be read, unless it has been read before.
-func (b *Batch) RefuseControllerMaps(q ConfigMapQuery, refused error) {
-	if list := b.ControllerMaps(q); !list.listed {
-		list.Replace([]*ControllerMap{{refused: refused.Error()}})
-	}
+// refusedMaps is the stand-in for a list of ConfigMaps that may not be read.
+func refusedMaps(_ model.ObjectName, refused error) *ControllerMap {
+	return &ControllerMap{refused: refused.Error()}
 }
 
 // controllersRead reports whether all lists of ConfigMaps have been read.
 func (w *world) controllersRead() bool {
-	return !slices.ContainsFunc(w.Policy.ControllerQueries(), func(q ConfigMapQuery) bool {
+	return !slices.ContainsFunc(w.Policy.ControllerQueries(), func(q Query) bool {
 		return !w.ControllerMaps(q).listed
 	})
 }

@@ -69,13 +69,16 @@ func (c takeover) start() *source.Builder {
 
 // listMaps gives the Builder the ConfigMaps that it asks for, and describes the protection of the Ingress.
 func listMaps(b *source.Builder, maps ...*corev1.ConfigMap) string {
-	var all []*source.ControllerMap
-	for _, m := range maps {
-		all = append(all, source.ControllerConfig(m))
-	}
 	b.Update(func(b *source.Batch) {
 		for _, q := range b.Policy.ControllerQueries() {
-			b.ControllerMaps(q).Replace(q.Select(all))
+			var all []*source.ControllerMap
+			matches, _ := q.Matcher()
+			for _, m := range maps {
+				if matches(m) {
+					all = append(all, source.ControllerConfig(m))
+				}
+			}
+			b.ControllerMaps(q).Replace(all)
 		}
 	})
 	i := b.Current().Ingress(site)

@@ -17,7 +17,10 @@ import (
 
 // MetalLBVersion is the API group and version of MetalLB's custom resources. Only those in the namespace of the pools
 // count, because whoever may write there may give away every address of the nodes' network.
-const MetalLBVersion = "metallb.io/v1beta1"
+const MetalLBVersion = MetalLBGroup + "/v1beta1"
+
+// MetalLBGroup is the API group of MetalLBVersion.
+const MetalLBGroup = "metallb.io"
 
 // IPAddressPool is MetalLB's custom resource for a pool.
 type IPAddressPool struct {
@@ -136,22 +139,24 @@ func Advertisement(o *L2Advertisement) *AdvertisementObject {
 	return out
 }
 
-// ReadAddressPool is AddressPool for an object without a Go type. One that does not fit the type is invalid.
-func ReadAddressPool(u *unstructured.Unstructured) *PoolObject {
+// readAddressPool is AddressPool for an object without a Go type. One that does not fit the type is invalid.
+func readAddressPool(u *unstructured.Unstructured) (_ *PoolObject, misfit error) {
 	var o IPAddressPool
-	if _, err := decodeCustom(u.Object, &o); err != nil {
-		return &PoolObject{pool: model.Pool{Name: u.GetName(), Object: objectOf(u)}, err: err}
+	unknown, err := decodeCustom(u.Object, &o)
+	if err != nil {
+		return &PoolObject{pool: model.Pool{Name: u.GetName(), Object: objectOf(u)}, err: err}, err
 	}
-	return AddressPool(&o)
+	return AddressPool(&o), errors.Join(unknown...)
 }
 
-// ReadAdvertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
-func ReadAdvertisement(u *unstructured.Unstructured) *AdvertisementObject {
+// readAdvertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
+func readAdvertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, misfit error) {
 	var o L2Advertisement
-	if _, err := decodeCustom(u.Object, &o); err != nil {
-		return &AdvertisementObject{object: objectOf(u), err: err}
+	unknown, err := decodeCustom(u.Object, &o)
+	if err != nil {
+		return &AdvertisementObject{object: objectOf(u), err: err}, err
 	}
-	return Advertisement(&o)
+	return Advertisement(&o), errors.Join(unknown...)
 }
 
 func configObject(kind string, o metav1.Object) model.ConfigObject {

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -102,7 +103,7 @@ type Objects[T any] struct {
 	changed map[model.ObjectName]T // what the newest snapshot has in place of each changed object; the zero T: nothing
 	listed  bool                   // a complete list was read
 
-	refused, rightsChanged bool // see SetRefused
+	refused, rightsChanged bool // see setRefused
 }
 
 func objects[T any](name func(T) model.ObjectName) Objects[T] {
@@ -145,9 +146,14 @@ func (s *Objects[T]) Replace(all []T) {
 	}
 }
 
-// SetRefused records whether the list is empty only because the account may not read it. After a change, the objects
+// Sorted returns all objects in the order of their names.
+func (s *Objects[T]) Sorted() []T {
+	return slices.SortedFunc(maps.Values(s.known), func(a, b T) int { return s.name(a).Compare(s.name(b)) })
+}
+
+// setRefused records whether the list is empty only because the account may not read it. After a change, the objects
 // are unknown until the next Replace.
-func (s *Objects[T]) SetRefused(refused bool) {
+func (s *Objects[T]) setRefused(refused bool) {
 	if refused != s.refused {
 		s.refused, s.rightsChanged, s.listed = refused, true, false
 	}

@@ -190,7 +190,10 @@ func FuzzPools(f *testing.F) {
 func noCustomPools(b *source.Batch) {
 	b.AddressPools.Replace(nil)
 	b.Advertisements.Replace(nil)
-	b.ReplaceBGP(nil, nil)
+	for _, k := range source.BGPKinds() {
+		k.Objects(b).Replace(nil)
+	}
+	b.BGPSecrets.Replace(nil)
 	b.ChartRivals.Replace(nil)
 }
 

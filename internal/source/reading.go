@@ -2,7 +2,6 @@ package source
 
 import (
 	"fmt"
-	"reflect"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -17,7 +16,14 @@ type Reading[T any] struct {
 	value  T
 	ok     bool     // the object counts
 	failed *failure // the object is set aside
+	err    error    // see Converted
 }
+
+// Counts implements Converted.
+func (r Reading[T]) Counts() bool { return r.ok }
+
+// Err implements Converted.
+func (r Reading[T]) Err() error { return r.err }
 
 // failure is an API object that is too large, or whose conversion panicked.
 type failure struct {
@@ -41,7 +47,7 @@ func Read[O metav1.Object, T any](o O, convert func(O) (T, bool)) Reading[T] {
 		err = bug("read it", p)
 	}
 	if err != nil {
-		r.failed = &failure{o, model.SetAside{Object: objectOf(o), Failure: err.Error()}}
+		r.err, r.failed = err, &failure{o, model.SetAside{Object: objectOf(o), Failure: err.Error()}}
 	}
 	return r
 }
@@ -54,17 +60,9 @@ func bug(action string, p *guard.Panic) error {
 // Gone is the Reading of an object that was deleted.
 func Gone[T any](name model.ObjectName) Reading[T] { return Reading[T]{name: name} }
 
-// Known is a Reading with a value that needs no conversion.
-func Known[T any](name model.ObjectName, v T) Reading[T] {
-	return Reading[T]{name: name, value: v, ok: true}
-}
-
-// objectOf identifies an object for Events. Typed clients leave its kind empty, but its Go type has the same name.
+// objectOf identifies an object for Events.
 func objectOf(o metav1.Object) model.ConfigObject {
-	kind := reflect.Indirect(reflect.ValueOf(o)).Type().Name()
-	if u, ok := o.(interface{ GetKind() string }); ok {
-		kind = u.GetKind()
-	}
+	kind := kindName(o)
 	object := configObject(kind, o)
 	if u, ok := o.(interface{ GetAPIVersion() string }); ok && gateway.Reads(u.GetAPIVersion(), kind) {
 		object.APIVersion = u.GetAPIVersion()
@@ -74,15 +72,10 @@ func objectOf(o metav1.Object) model.ConfigObject {
 
 // apiVersion returns the group and version in which minato reads a kind of object.
 func apiVersion(kind string) string {
-	switch kind {
-	case "EndpointSlice":
-		return "discovery.k8s.io/v1"
-	case "Ingress", "IngressClass":
-		return "networking.k8s.io/v1"
-	case "IPAddressPool", "L2Advertisement", "BGPAdvertisement", "BFDProfile", "Community":
-		return MetalLBVersion
-	case "BGPPeer":
-		return "metallb.io/v1beta2"
+	for _, in := range DefaultInputs() {
+		if in.Name == kind {
+			return in.In(in.Versions[0]).GroupVersion().String()
+		}
 	}
 	return "v1"
 }

@@ -76,13 +76,14 @@ func matters(resource string, r explain.Result) bool {
 	if inventory.IsGatewayResource(resource) {
 		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || r.HTTP == nil && r.Service == "")
 	}
+	if inventory.IsMetalLBResource(resource) {
+		return r.From.Kind == "lan" && r.Kind != model.NodePort.String()
+	}
 	switch resource {
 	case "configmaps":
 		return r.Lookup != nil
 	case "ingresses", "ingressclasses":
 		return strings.Contains(r.To, "://")
-	case "ipaddresspools", "l2advertisements", "bgpadvertisements", "bgppeers", "bfdprofiles", "communities":
-		return r.From.Kind == "lan" && r.Kind != model.NodePort.String()
 	case "services", "servicecidrs":
 		return r.Service == ""
 	case "nodes":

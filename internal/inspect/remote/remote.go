@@ -102,7 +102,11 @@ func isInstance(s *model.Snapshot) bool {
 
 // Planned returns the cluster that consists of objects from manifests. unseen may be nil.
 func Planned(ctx context.Context, objects []inventory.Object, unseen inventory.Unseen) (*Cluster, error) {
-	c, err := newCluster(ctx, inventory.Of(objects, unseen))
+	i, err := inventory.Of(ctx, objects, unseen)
+	if err != nil {
+		return nil, err
+	}
+	c, err := newCluster(ctx, i)
 	if err != nil {
 		return nil, err
 	}

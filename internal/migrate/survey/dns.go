@@ -14,6 +14,7 @@ import (
 	"minato/internal/dns/forward"
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/kube"
 )
 
 // dnsLabels returns the labels of minato's DNS pods after the switch.
@@ -141,6 +142,9 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 // dnsConfig returns the files that minato's DNS would read.
 func (c *Cluster) dnsConfig() *model.DNSConfig {
 	main := c.data(System, source.DNSConfigName)
+	if main == nil { // the user will copy this one
+		main = c.data(System, source.RKE2DNSConfigName)
+	}
 	config := &model.DNSConfig{Corefile: main["Corefile"], Custom: map[string]string{}}
 	maps.Copy(config.Custom, main)
 	maps.Copy(config.Custom, c.data(System, source.DNSConfigCustomName))
@@ -165,7 +169,7 @@ func checkCorefile(c *checker) {
 		level, advice = Differs, "if you need it, go back with `minato migrate cluster --revert dns`"
 	}
 	parsed, err := corefile.Parse(config.Corefile, config.Custom, corefile.Host{
-		Domain: c.Domain, NoPods: true, Pod: true,
+		Domain: kube.DomainIn(config.Corefile, config.Custom), NoPods: true, Pod: true,
 		Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"},
 	})
 	if err != nil {

@@ -44,8 +44,7 @@ type Cluster struct {
 	Custom      map[string][]unstructured.Unstructured // by RESOURCE.GROUP
 	Outlooks    map[string]*Outlook                    // by the class of a take-over that is pending
 	Balancing   *model.Snapshot                        // see ReadBalancing; nil without MetalLB
-	Domain      string
-	Unread      []error // about objects that the account may not read
+	Unread      []error                                // about objects that the account may not read
 }
 
 // The custom resources that the checks read.
@@ -65,7 +64,15 @@ const PeersResource = "bgppeers.metallb.io"
 
 // CustomResources lists the kinds of other projects that Read asks for.
 func CustomResources() []schema.GroupVersionResource {
-	return append(checkedResources(), slices.Concat(balancingKinds()...)...)
+	all := checkedResources()
+	for _, in := range source.DefaultInputs() {
+		for _, version := range in.Versions {
+			if in.Group == source.MetalLBGroup {
+				all = append(all, in.In(version))
+			}
+		}
+	}
+	return all
 }
 
 func checkedResources() (all []schema.GroupVersionResource) {
@@ -97,7 +104,7 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	c := &Cluster{
 		Nodes: nodes.Items, DaemonSets: sets.Items, Deployments: deployments.Items, Services: services.Items,
 		SystemPods: pods.Items, ConfigMaps: map[string]*corev1.ConfigMap{},
-		Custom: map[string][]unstructured.Unstructured{}, Domain: kube.Domain(ctx, client),
+		Custom: map[string][]unstructured.Unstructured{},
 	}
 	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, all); c.found("NetworkPolicies", err) {
 		c.Policies = list.Items

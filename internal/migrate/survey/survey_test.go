@@ -133,6 +133,8 @@ func TestFindings(t *testing.T) {
 				"name: rke2-coredns", "selector: {k8s-app: kube-dns", "selector: {vendor: coredns, k8s-app: kube-dns"},
 			more: "\n---\n{apiVersion: v1, kind: Pod, spec: {containers: [{name: kube-proxy}]}, metadata: " +
 				"{name: kube-proxy-n1, namespace: kube-system, annotations: {kubernetes.io/config.mirror: x}}}"},
+		"the Corefile of RKE2": {want: "blocks dns corefile, blocks dns corefile", words: "etcd",
+			replace: []string{"name: coredns", "name: rke2-coredns-rke2-coredns", "      loop", "      etcd"}},
 		"Talos": {replace: []string{"Debian", "Talos (v1.9.0)"}, want: "differs proxy managed, differs dns managed",
 			words: "cluster.proxy.disabled: true"},
 		"AKS": {want: "blocks proxy managed, blocks dns managed", words: "az aks update", replace: []string{

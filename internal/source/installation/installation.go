@@ -2,14 +2,13 @@
 // snapshots that minato would have in their place.
 //
 //	cluster or files ─► Cluster ─► Controllers, with their flags, classes and Services
-//	                       └─► an API in memory ─► kube.Run, as in an Ingress pod ─► model.Snapshot
+//	                       └─► source.Load, with the jobs of an Ingress pod ─► model.Snapshot
 //
 // It only reads. An object that may exist but cannot be read gets a harmless stand-in, and NotRead names it.
 package installation
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,7 +18,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"minato/internal/model"
@@ -41,7 +39,8 @@ type Cluster struct {
 	services  []*corev1.Service
 	workloads []*workload
 	pods      []*workload
-	store     store
+	reader    source.Reader // for ConfigMaps and Secrets, which are read only when something names them
+	whyUnread string        // if the reader cannot see an object
 
 	mu      sync.Mutex
 	notRead map[unreadKind][]string // the names; none if the whole kind was not read
@@ -49,8 +48,15 @@ type Cluster struct {
 
 type unreadKind struct{ kind, why string }
 
-func newCluster(s store) *Cluster {
-	return &Cluster{store: s, classes: map[string]*networkingv1.IngressClass{}, notRead: map[unreadKind][]string{}}
+// The reasons for which an object is not read.
+const (
+	forbidden  = "not allowed for this account"
+	NotInFiles = "not in the files"
+)
+
+func newCluster(r source.Reader, whyUnread string) *Cluster {
+	return &Cluster{reader: r, whyUnread: whyUnread, classes: map[string]*networkingv1.IngressClass{},
+		notRead: map[unreadKind][]string{}}
 }
 
 // Read reads a cluster. The account must be allowed to list its Ingresses and Services.
@@ -58,30 +64,19 @@ func Read(ctx context.Context, client kube.API) (*Cluster, error) {
 	if _, err := client.Discovery().ServerVersion(); err != nil {
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
-	c := newCluster(newClusterStore(client))
-	core, apps, net := client.CoreV1(), client.AppsV1(), client.NetworkingV1()
+	c := newCluster(kube.ReaderOf(client), forbidden)
 	var missing []string
-	for _, list := range []struct {
-		resource string
-		needed   bool
-		err      error
-	}{
-		{"ingresses", true, kube.Each(ctx, net.Ingresses(""), c.add)},
-		{"services", true, kube.Each(ctx, core.Services(""), c.add)},
-		{"ingressclasses", false, kube.Each(ctx, net.IngressClasses(), c.add)},
-		{"deployments", false, kube.Each(ctx, apps.Deployments(""), c.add)},
-		{"daemonsets", false, kube.Each(ctx, apps.DaemonSets(""), c.add)},
-		{"pods", false, kube.Each(ctx, core.Pods(""), c.add)},
-	} {
-		switch {
-		case list.err == nil, apierrors.IsNotFound(list.err):
-		case !apierrors.IsForbidden(list.err):
-			return nil, fmt.Errorf("read the %s of the cluster: %w", list.resource, list.err)
-		case list.needed:
-			missing = append(missing, list.resource)
+	for _, k := range []source.Kind{source.IngressKind, source.ServiceKind, source.IngressClassKind,
+		source.DeploymentKind, source.DaemonSetKind, source.PodKind} {
+		switch err := c.reader.Each(ctx, k, source.Query{}, func(o source.Object) { c.add(o) }); {
+		case err == nil:
+		case !source.IsUnread(err):
+			return nil, fmt.Errorf("read the %s of the cluster: %w", k.Resource, err)
+		case k.Is(source.IngressKind, source.ServiceKind):
+			missing = append(missing, k.Resource)
 		default:
-			c.notRead[unreadKind{list.resource, forbidden}] = nil
-			c.WorkloadsUnread = c.WorkloadsUnread || list.resource == "pods"
+			c.notRead[unreadKind{k.Resource, forbidden}] = nil
+			c.WorkloadsUnread = c.WorkloadsUnread || k.Is(source.PodKind)
 		}
 	}
 	if len(missing) > 0 {
@@ -94,10 +89,9 @@ func Read(ctx context.Context, client kube.API) (*Cluster, error) {
 
 // Of returns the cluster that manifests would make.
 func Of(ctx context.Context, set *manifest.Set) (*Cluster, error) {
-	files := fileStore{map[model.ObjectName]*corev1.ConfigMap{}, map[model.ObjectName]*corev1.Secret{}}
-	c := newCluster(files)
-	for _, o := range set.Written() {
-		files.add(o)
+	written := set.Written()
+	c := newCluster(files{source.MemoryOf(written)}, NotInFiles)
+	for _, o := range written {
 		c.add(o)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
@@ -155,23 +149,15 @@ type ConfigMap struct {
 
 // ConfigMap reads a ConfigMap.
 func (c *Cluster) ConfigMap(ctx context.Context, name model.ObjectName) (ConfigMap, error) {
-	switch o, err := c.store.configMap(ctx, name); {
-	case c.skips(err, "ConfigMap", name):
-		return ConfigMap{Unread: err.Error()}, nil
-	case err != nil || o == nil:
-		return ConfigMap{Missing: true}, err
-	default:
-		return ConfigMap{Data: o.Data}, nil
+	found, k, q := ConfigMap{Missing: true}, source.ConfigMapKind, source.Named(name)
+	err := c.reader.Each(ctx, k, q, func(o source.Object) { found = ConfigMap{Data: o.(*corev1.ConfigMap).Data} })
+	if source.IsUnread(err) {
+		c.Skip(k.Name, name, c.whyUnread)
+		return ConfigMap{Unread: c.whyUnread}, nil
+	} else if err != nil {
+		return found, q.Failed(k, err)
 	}
-}
-
-// skips reports whether err says that an object may exist but cannot be read, and remembers it for NotRead.
-func (c *Cluster) skips(err error, kind string, name model.ObjectName) bool {
-	why, ok := errors.AsType[unreadable](err)
-	if ok {
-		c.Skip(kind, name, string(why))
-	}
-	return ok
+	return found, nil
 }
 
 // Skip adds an object to NotRead.

@@ -3,30 +3,26 @@ package inventory
 //lint:file-ignore SA1019 many roles allow Endpoints, but not EndpointSlices
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/model"
-	"minato/internal/source/kube"
+	"minato/internal/source"
 )
 
-// endpoints reads the EndpointSlices of a namespace or, without the right to, the older Endpoints. These have one IP
-// family, no terminating pods, and at most 1,000 addresses.
-func (r *reader) endpoints(namespace string) error {
-	err := kube.Each(r.ctx, r.client.DiscoveryV1().EndpointSlices(namespace), r.add)
-	if !apierrors.IsForbidden(err) || namespace == "" {
-		return err
-	}
-	return kube.Each(r.ctx, r.client.CoreV1().Endpoints(namespace), func(o Object) {
+// endpoints reads the older Endpoints of a namespace as EndpointSlices. These have one IP family, no terminating pods,
+// and at most 1,000 addresses.
+func (a *account) endpoints(ctx context.Context, q source.Query, yield func(source.Object)) error {
+	return a.api.Each(ctx, source.EndpointsKind, q, func(o source.Object) {
 		old := o.(*corev1.Endpoints)
 		for i := range old.Subsets {
-			r.add(sliceOf(old, i))
+			yield(sliceOf(old, i))
 		}
 	})
 }

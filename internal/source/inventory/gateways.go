@@ -6,14 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/client-go/dynamic"
 
 	"minato/internal/model"
+	"minato/internal/source"
 	"minato/internal/source/gateway"
-	"minato/internal/source/kube"
 )
 
 // resourceOf returns the resource of a kind of the Gateway API; empty for other kinds.
@@ -29,59 +26,6 @@ func resourceOf(kind string) string {
 // IsGatewayResource reports whether an entry of Inventory.Unread belongs to the Gateway API.
 func IsGatewayResource(resource string) bool {
 	return slices.ContainsFunc(gateway.AllKinds(), func(k gateway.Kind) bool { return k.Resource == resource })
-}
-
-// listGateways lists each kind of the Gateway API that the cluster has, in the newest version in which it is served.
-func (r *reader) listGateways(client dynamic.Interface) {
-	started := map[string]bool{}
-	for _, version := range []string{"v1", "v1beta1", "v1alpha3", "v1alpha2"} {
-		gv := schema.GroupVersion{Group: model.GatewayGroup, Version: version}
-		served, err := r.client.Discovery().ServerResourcesForGroupVersion(gv.String())
-		if err != nil {
-			if !apierrors.IsNotFound(err) && version == "v1" {
-				r.record("gateways", "", err)
-			}
-			continue
-		}
-		for _, kind := range served.APIResources {
-			if resourceOf(kind.Kind) != kind.Name || started[kind.Name] {
-				continue
-			}
-			started[kind.Name] = true
-			namespaces := r.namespaces
-			if !kind.Namespaced {
-				namespaces = nil
-			}
-			r.list(kind.Name, namespaces, func(namespace string) error {
-				return kube.Each(r.ctx, client.Resource(gv.WithResource(kind.Name)).Namespace(namespace), r.add)
-			})
-		}
-	}
-	if len(started) > 0 {
-		r.listVendors(client)
-	}
-}
-
-// listVendors lists the policies of other vendors that the cluster has.
-func (r *reader) listVendors(client dynamic.Interface) {
-	for _, k := range gateway.VendorKinds() {
-		r.list(k.Resource, r.namespaces, func(namespace string) error {
-			version, err := kube.ServedVersion(r.client, k)
-			if version == "" {
-				return err
-			}
-			return kube.Each(r.ctx, client.Resource(k.In(version)).Namespace(namespace), r.add)
-		})
-	}
-}
-
-// unseen says why an object may exist although it was not read.
-func (r *reader) unseen(o model.ObjectRef) string {
-	resource := cmp.Or(resourceOf(o.Kind), "namespaces")
-	if !slices.Contains(r.unread, resource) || o.Namespace != "" && slices.Contains(r.read[resource], o.Namespace) {
-		return ""
-	}
-	return "this account may not read it"
 }
 
 // Unseen says why an object may exist although it was not read. It returns "" if its absence is certain, or looks like
@@ -139,11 +83,8 @@ type gatewayAPI struct {
 }
 
 func (a *gatewayAPI) add(u *unstructured.Unstructured) {
-	if u.GroupVersionKind().Group == model.GatewayGroup && resourceOf(u.GetKind()) != "" ||
-		gateway.Reads(u.GetAPIVersion(), u.GetKind()) {
-		name := model.ObjectName{Namespace: u.GetNamespace(), Name: u.GetName()}
-		a.objects[model.ObjectRef{Kind: u.GetKind(), ObjectName: name}] = u.DeepCopy() // a mirror shares its objects
-	}
+	ref := model.ObjectRef{Kind: u.GetKind(), ObjectName: source.NameOf(u)}
+	a.objects[ref] = u.DeepCopy() // a Reader may share its objects
 }
 
 // spec returns the spec of an object; nil if there is none.

@@ -16,16 +16,16 @@ import (
 func (c *collection) convertIngresses() (all []*model.Ingress) {
 	like := func(text string) bool { return strings.Contains(text, "nginx") || strings.Contains(text, "minato") }
 	someNginx := false
-	for _, class := range c.classes {
+	for _, class := range c.Classes {
 		someNginx = someNginx || like(class.Controller)
 	}
 	for _, o := range c.ingresses {
 		i := source.Ingress(o)
-		if c.nginx.classes[i.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
+		if c.nginx[i.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
 			all = append(all, i)
 			continue
 		}
-		controller := c.classes[i.Class].Controller
+		controller := c.Classes[i.Class].Controller
 		if controller != "" && controller != source.IngressController {
 			i = withoutAnnotations(o)
 		}

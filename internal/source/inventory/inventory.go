@@ -6,12 +6,14 @@ package inventory
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -40,7 +42,7 @@ type Inventory struct {
 
 	// Assumed says what was taken for granted about Gateways and routes.
 	Assumed map[model.ObjectRef]model.Assumption
-	// Unreadable names the objects of the Gateway API that are missing from the snapshot, with the reasons.
+	// Unreadable names the objects that are missing from the snapshot, with the reasons.
 	Unreadable []string
 	// Unread has the resources that the account may not read in the whole cluster, such as "nodes".
 	Unread []string
@@ -50,130 +52,130 @@ type Inventory struct {
 
 // Of returns the inventory of a cluster that consists of objects. They must have the API's defaults. unseen is
 // nil if the cluster has no other objects.
-func Of(objects []Object, unseen Unseen) *Inventory {
-	c := newCollection()
-	if unseen != nil {
-		c.gateways.unseen = unseen
+func Of(ctx context.Context, objects []Object, unseen Unseen) (*Inventory, error) {
+	if unseen == nil {
+		unseen = func(model.ObjectRef) string { return "" }
 	}
-	pods := &kube.Pods{}
-	pods.Add(objects...)
-	for _, o := range objects {
-		c.add(o)
-	}
-	return c.inventory(pods)
+	c := newCollection(source.MemoryOf(objects), &kube.Pods{}, unseen)
+	c.Pods.Add(objects...)
+	return c.Inventory, c.load(ctx, func(*source.Batch) {})
 }
 
-// collection converts objects as they arrive, so that it need not keep them.
+// collection is the Reader from which the snapshot of an Inventory is loaded. It notes the facts that snapshots lack.
+// It keeps back the Ingresses and the Gateway API, because assumptions about their controllers change them.
 type collection struct {
-	services   []*source.ServiceObject
-	slices     []*source.SliceObject
-	nodes      []*model.Node
-	flannel    map[string]bool
-	namespaces map[string]source.Namespace
-	ingresses  []*networkingv1.Ingress
-	classes    map[string]model.IngressClass
-	dnsConfigs []*source.DNSConfigMap
-	dns        model.ServiceName
-	outside    map[netip.Addr]netip.Addr
-	ranges     []netip.Prefix
-	pools      pools
-	nginx      ingressNginx
-	gateways   gatewayAPI
+	from source.Reader
+
+	mu sync.Mutex // guards all below while objects arrive
+	*Inventory
+	namespaces    map[string]source.Namespace
+	ingresses     []*networkingv1.Ingress
+	nginx         map[string]*source.ClassObject // the classes of ingress-nginx
+	gateways      gatewayAPI
+	poolNamespace string // empty if there is no IPAddressPool
 }
 
-func newCollection() *collection {
-	return &collection{flannel: map[string]bool{},
-		namespaces: map[string]source.Namespace{}, classes: map[string]model.IngressClass{},
-		outside: map[netip.Addr]netip.Addr{}, gateways: gatewayAPI{
-			objects: map[model.ObjectRef]*unstructured.Unstructured{}, unseen: func(model.ObjectRef) string { return "" },
-			assumed: map[model.ObjectRef]model.Assumption{}}}
+func newCollection(from source.Reader, pods *kube.Pods, unseen Unseen) *collection {
+	i := &Inventory{Pods: pods, Classes: map[string]model.IngressClass{}, NodesOutside: map[netip.Addr]netip.Addr{},
+		FlannelVXLAN: map[string]bool{}, Assumed: map[model.ObjectRef]model.Assumption{}}
+	return &collection{from: from, Inventory: i, namespaces: map[string]source.Namespace{},
+		nginx:    map[string]*source.ClassObject{},
+		gateways: gatewayAPI{objects: map[model.ObjectRef]*unstructured.Unstructured{}, unseen: unseen, assumed: i.Assumed}}
 }
 
-func (c *collection) add(o Object) {
+// load fills the Inventory. amend may change the objects before they are joined.
+func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error {
+	for _, k := range []source.Kind{source.IngressClassKind, source.ServiceCIDRKind} {
+		if err := c.Each(ctx, k, source.Query{}, func(source.Object) {}); err != nil {
+			return source.Query{}.Failed(k, err)
+		}
+	}
+	policy := source.Policy{AdoptAll: true, IngressPolicy: model.IngressPolicy{ShareHosts: true}}
+	s, _, err := source.Load(ctx, c, source.Options{Jobs: source.AllJobs, Policy: policy, NoSecrets: true,
+		Omit: func(in source.Input) bool {
+			if in.Is(source.ConfigMapKind) { // only those of CoreDNS and of ingress-nginx matter
+				return !isCorefile(in.Query) && (len(c.nginx) == 0 || !slices.Contains(policy.ControllerQueries(), in.Query))
+			}
+			return in.Is(source.IngressClassKind, source.PodKind) // MetalLB and minato choose the same announcer
+		},
+		Amend: func(b *source.Batch) {
+			amend(b)
+			c.setIngresses(b)
+			b.GatewayAPI.Replace(c.gateways.complete(c.namespaces))
+			b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))
+			b.LoadBalancing.PoolNamespace = c.poolNamespace
+		}})
+	if err != nil {
+		return err
+	}
+	if c.poolNamespace == "" { // any other program may do the load balancing
+		s = s.With(func(e *model.Edit) { e.SetLoadBalancing(nil) })
+	}
+	dns := cmp.Or(s.DNS, &model.DNSConfig{})
+	c.Snapshot, c.Domain, c.DNS = unprotected(s), kube.DomainIn(dns.Corefile, dns.Custom), cmp.Or(c.DNS, model.DNSService)
+	c.Unreadable = c.gateways.unreadable
+	for _, a := range s.SetAside {
+		c.Unreadable = append(c.Unreadable,
+			fmt.Sprintf("%s %s, which minato cannot read: %s", a.Object.Kind, a.Object.Name, a.Failure))
+	}
+	return nil
+}
+
+func isCorefile(q source.Query) bool { return q.Namespace == source.DNSConfigNamespace }
+
+func (c *collection) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+	keptBack := k.Is(source.IngressKind) || k.ForGateways()
+	return c.from.Each(ctx, k, q, func(o source.Object) {
+		if c.note(k, o); !keptBack {
+			yield(o)
+		}
+	})
+}
+
+func (c *collection) note(k source.Kind, o source.Object) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	switch o := o.(type) {
 	case *corev1.Service:
 		c.addService(o)
-	case *discoveryv1.EndpointSlice:
-		if s, ok := source.Slice(o); ok {
-			c.slices = append(c.slices, s)
-		}
 	case *corev1.Node:
 		c.addNode(o)
-		c.flannel[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
 	case *corev1.Namespace:
 		c.namespaces[o.Name] = source.NamespaceOf(o)
 	case *networkingv1.Ingress:
 		c.ingresses = append(c.ingresses, o)
 	case *networkingv1.IngressClass:
-		c.nginx.addClass(o)
-		c.classes[o.Name] = model.IngressClass{Controller: o.Spec.Controller,
-			Default: o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"}
+		c.addClass(o)
 	case *networkingv1.ServiceCIDR:
-		for _, text := range o.Spec.CIDRs {
-			if p, err := netip.ParsePrefix(text); err == nil {
-				c.ranges = append(c.ranges, p)
-			}
-		}
-	case *corev1.ConfigMap:
-		c.nginx.configMaps = append(c.nginx.configMaps, o)
-		if m, ok := source.DNSConfig(o); ok {
-			c.dnsConfigs = append(c.dnsConfigs, m)
-		}
+		c.ServiceCIDRs = append(c.ServiceCIDRs, kube.ServiceRanges(o)...)
 	case *unstructured.Unstructured:
-		c.pools.add(o)
-		c.gateways.add(o)
+		if k.ForGateways() {
+			c.gateways.add(o)
+		} else if k.Name == "IPAddressPool" && c.poolNamespace != source.PoolConfigNamespace {
+			c.poolNamespace = o.GetNamespace()
+		}
 	}
 }
 
 func (c *collection) addNode(o *corev1.Node) {
 	n := source.Node(o)
-	c.nodes = append(c.nodes, n)
+	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
 	for _, at := range o.Status.Addresses {
 		a, err := netip.ParseAddr(at.Address)
 		if own := n.Addr(a.Is6()); err == nil && own.IsValid() && !slices.Contains(n.Addrs, a) {
-			c.outside[a] = own
+			c.NodesOutside[a] = own
 		}
 	}
 }
 
 func (c *collection) addService(o *corev1.Service) {
-	c.services = append(c.services, source.Service(o))
 	if _, ok := c.namespaces[o.Namespace]; !ok { // the account may not list them
 		c.namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 	}
 	// Kubespray and RKE2 give the Service another name, but the usual label.
 	name := source.NameOf(o)
-	if name == model.DNSService || c.dns.Name == "" && name.Namespace == model.DNSService.Namespace &&
+	if name == model.DNSService || c.DNS.Name == "" && name.Namespace == model.DNSService.Namespace &&
 		o.Labels["k8s-app"] == model.DNSService.Name && o.Spec.ClusterIP != corev1.ClusterIPNone {
-		c.dns = name
+		c.DNS = name
 	}
-}
-
-func (c *collection) inventory(pods *kube.Pods) *Inventory {
-	b, gateways := source.NewBuilder(), c.gateways.complete(c.namespaces)
-	b.Update(func(b *source.Batch) {
-		b.Policy.AdoptAll, b.Policy.ShareHosts = true, true
-		c.nginx.fill(b, c.convertIngresses())
-		b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))
-		b.Nodes.Replace(c.nodes)
-		b.Services.Replace(c.services)
-		b.Slices.Replace(c.slices)
-		b.DNSConfigs.Replace(c.dnsConfigs)
-		b.DNSCustom.Replace(slices.Clone(c.dnsConfigs))
-		// Without these lists, the Builder keeps the Ingresses back.
-		b.Secrets.Replace(nil)
-		b.Passwords.Replace(nil)
-		b.Headers.Replace(nil)
-		c.pools.fill(b)
-		b.GatewayAPI.Replace(gateways)
-	})
-	agents := source.FindAgentService(b.Current())
-	b.Update(func(b *source.Batch) { b.Policy.AgentService = agents })
-	i := &Inventory{Snapshot: unprotected(b.Current()), Pods: pods,
-		DNS:          cmp.Or(c.dns, model.DNSService),
-		ServiceCIDRs: c.ranges, FlannelVXLAN: c.flannel, Classes: c.classes, NodesOutside: c.outside,
-		Assumed: c.gateways.assumed, Unreadable: c.gateways.unreadable}
-	dns := cmp.Or(i.Snapshot.DNS, &model.DNSConfig{})
-	i.Domain = kube.DomainIn(dns.Corefile, dns.Custom)
-	return i
 }

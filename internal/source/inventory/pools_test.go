@@ -21,7 +21,11 @@ func TestAPeerCountsAlthoughItsSecretIsNotRead(t *testing.T) {
 		}
 		all = append(all, &u)
 	}
-	if l := Of(all, nil).Snapshot.LoadBalancing; len(l.Peers) != 1 || !l.Pools[0].OnlyRouted() || len(l.Notes) > 0 {
+	i, err := Of(t.Context(), all, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if l := i.Snapshot.LoadBalancing; len(l.Peers) != 1 || !l.Pools[0].OnlyRouted() || len(l.Notes) > 0 {
 		t.Errorf("got %+v", l)
 	}
 }

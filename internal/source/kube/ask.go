@@ -5,7 +5,6 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/model"
@@ -15,24 +14,21 @@ import (
 // Allowed returns the Kinds that the client may read, judging by one request for each. With any other, Run never
 // completes its first snapshot.
 func Allowed(ctx context.Context, client kubernetes.Interface, poolNamespace string) (k Kinds, err error) {
-	core := client.CoreV1()
-	k.DNS, err = mayList(ctx, only(core.ConfigMaps(source.DNSConfigNamespace), named(source.DNSConfigName)))
-	if err == nil {
-		pools := only(core.ConfigMaps(poolNamespace), named(source.PoolConfigName))
-		k.LoadBalancing, err = mayList(ctx, pools)
+	mayList := func(kind source.Kind, namespace, name string) bool {
+		if err == nil {
+			q := source.Query{Namespace: namespace, Name: name}
+			_, err = ResourceOf(client, kind, q).List(ctx, metav1.ListOptions{Limit: 1})
+		}
+		allowed := err == nil
+		if apierrors.IsForbidden(err) {
+			err = nil
+		}
+		return allowed
 	}
-	if err == nil {
-		k.Ingresses, err = mayList(ctx, client.NetworkingV1().Ingresses(""))
-	}
+	k.DNS = mayList(source.ConfigMapKind, source.DNSConfigNamespace, source.DNSConfigName)
+	k.LoadBalancing = mayList(source.ConfigMapKind, poolNamespace, source.PoolConfigName)
+	k.Ingresses = mayList(source.IngressKind, "", "")
 	return k, err
-}
-
-func mayList[L runtime.Object](ctx context.Context, l lister[L]) (bool, error) {
-	_, err := l.List(ctx, metav1.ListOptions{Limit: 1})
-	if apierrors.IsForbidden(err) {
-		return false, nil
-	}
-	return err == nil, err
 }
 
 // Node asks for one Node; nil if it cannot be read.

@@ -1,11 +1,9 @@
 package kube
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -53,15 +51,7 @@ func TestAMissingRightForBGPIsReportedUntilItIsGranted(t *testing.T) {
 					return err != nil, nil, err
 				})
 			}
-			b, w := source.NewBuilder(), watcher{client: core, queue: newQueue()}
-			w.services()
-			w.loadBalancing(source.PoolConfigNamespace)
-			w.metalLB(client, source.PoolConfigNamespace, time.Millisecond)
-			ctx, cancel := context.WithCancel(t.Context())
-			var running sync.WaitGroup
-			running.Go(func() { _ = w.run(ctx, b) }) // it returns no error
-			defer running.Wait()
-			defer cancel()
+			b := watchQuickly(t, core, client, time.Millisecond, Kinds{LoadBalancing: true})
 			eventually(t, b, "the configuration", func(s *model.Snapshot) bool { return s.LoadBalancing != nil })
 			if l := b.Current().LoadBalancing; len(l.Peers) > 0 || !strings.Contains(fmt.Sprint(l.Notes), want) ||
 				!strings.Contains(l.Problem, "spec.addresses must be a list") {
@@ -89,15 +79,7 @@ func TestSecretsAreRequestedOnlyOnceAPeerNamesOne(t *testing.T) {
 		}
 	}
 	add("open", "192.0.2.1", "")
-	b, w := source.NewBuilder(), watcher{client: core, queue: newQueue()}
-	w.services()
-	w.loadBalancing(source.PoolConfigNamespace)
-	w.metalLB(client, source.PoolConfigNamespace, time.Millisecond)
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	running.Go(func() { _ = w.run(ctx, b) }) // it returns no error
-	defer running.Wait()
-	defer cancel()
+	b := watchQuickly(t, core, client, time.Millisecond, Kinds{LoadBalancing: true})
 	eventually(t, b, "the first peer", func(s *model.Snapshot) bool {
 		return s.LoadBalancing != nil && len(s.LoadBalancing.Peers) == 1
 	})

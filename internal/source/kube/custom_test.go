@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -39,6 +38,16 @@ func metalLBClient() *dynamicfake.FakeDynamicClient {
 	return dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
 }
 
+// watchQuickly is Run with short pauses, until the test ends.
+func watchQuickly(t *testing.T, core *fake.Clientset, custom *dynamicfake.FakeDynamicClient, recheck time.Duration,
+	kinds Kinds) *source.Builder {
+	b, w := source.NewBuilder(), watcher{WithCustom(core, custom), newQueue(), recheck}
+	var running sync.WaitGroup
+	running.Go(func() { w.run(t.Context(), b, kinds) })
+	t.Cleanup(running.Wait)
+	return b
+}
+
 // MetalLB's definitions may come after the agent, and go again. Without them there are no pools, and no errors.
 func TestCustomPoolsComeAndGoWithTheirDefinitions(t *testing.T) {
 	objects := map[string]*unstructured.Unstructured{
@@ -64,19 +73,7 @@ func TestCustomPoolsComeAndGoWithTheirDefinitions(t *testing.T) {
 		ends <- w
 		return true, w, nil
 	})
-	b, w := source.NewBuilder(), watcher{client: fake.NewClientset(namespace), queue: newQueue()}
-	w.services()
-	w.loadBalancing(source.PoolConfigNamespace)
-	w.metalLB(client, source.PoolConfigNamespace, time.Millisecond)
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	running.Go(func() {
-		if err := w.run(ctx, b); err != nil && !errors.Is(err, context.Canceled) {
-			t.Error(err)
-		}
-	})
-	defer running.Wait()
-	defer cancel()
+	b := watchQuickly(t, fake.NewClientset(namespace), client, time.Millisecond, Kinds{LoadBalancing: true})
 	eventually(t, b, "no pools", func(s *model.Snapshot) bool {
 		return s.LoadBalancing != nil && len(s.LoadBalancing.Pools) == 0
 	})

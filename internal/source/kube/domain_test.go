@@ -1,12 +1,6 @@
 package kube
 
-import (
-	"testing"
-
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes/fake"
-)
+import "testing"
 
 func TestTheDomainIsReadAsCoreDNSReadsIt(t *testing.T) {
 	for corefile, want := range map[string]string{
@@ -18,10 +12,7 @@ func TestTheDomainIsReadAsCoreDNSReadsIt(t *testing.T) {
 		". {\n kubernetes k8s.example cluster.local\n}":                "cluster.local",
 		". {\n kubernetes {$DOMAIN}\n}":                                "cluster.local",
 	} {
-		client := fake.NewClientset(&corev1.ConfigMap{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "coredns"},
-			Data:       map[string]string{"Corefile": corefile, "main": "kubernetes k8s.example"}})
-		if got := Domain(t.Context(), client); got != want {
+		if got := DomainIn(corefile, map[string]string{"main": "kubernetes k8s.example"}); got != want {
 			t.Errorf("%q: got %q, want %q", corefile, got, want)
 		}
 	}

@@ -3,7 +3,6 @@ package kube
 import (
 	"errors"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -93,15 +92,7 @@ func watchGateways(t *testing.T, objects map[string]string, allowed func(resourc
 		core.Resources = []*metav1.APIResourceList{{GroupVersion: "gateway.envoyproxy.io/v1alpha1",
 			APIResources: []metav1.APIResource{{Name: "securitypolicies"}}}}
 	}
-	b, w := source.NewBuilder(), watcher{client: core, queue: newQueue()}
-	w.services()
-	w.ingresses()
-	w.certificates()
-	w.gatewayAPI(b, client, 20*time.Millisecond)
-	var running sync.WaitGroup
-	running.Go(func() { _ = w.run(t.Context(), b) }) // it always returns nil
-	t.Cleanup(running.Wait)
-	return b
+	return watchQuickly(t, core, client, 20*time.Millisecond, Kinds{Ingresses: true, Gateways: true})
 }
 
 func TestAFailedReadOfPoliciesIsReportedAndOpensNothing(t *testing.T) {

@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -9,8 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"minato/internal/model"
@@ -90,33 +87,13 @@ func (p *Pods) Load() {
 	if p.held != nil {
 		return
 	}
-	all, c := &Pods{}, p.Client
-	add := func(o runtime.Object) { all.Add(o) }
+	all := &Pods{}
 	all.Add()
-	if Each(p.Ctx, c.NetworkingV1().NetworkPolicies(""), add) == nil && Each(p.Ctx, c.CoreV1().Namespaces(), add) == nil &&
-		Each(p.Ctx, c.CoreV1().Pods(""), add) == nil {
-		all.held.slices = nil // they are rarely needed, so Slices asks for them
-		p.held, p.err = all.held, errors.Join(p.err, all.err)
+	for _, k := range []source.Kind{source.NetworkPolicyKind, source.NamespaceKind, source.PodKind} {
+		if ReaderOf(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { all.Add(o) }) != nil {
+			return
+		}
 	}
-}
-
-// pageSize limits the memory that one response needs, in the API server too.
-const pageSize = 2000
-
-// Each calls yield for every object of a list, page by page.
-func Each[L runtime.Object](ctx context.Context, l lister[L], yield func(runtime.Object)) error {
-	for page := (metav1.ListOptions{Limit: pageSize}); ; {
-		list, err := l.List(ctx, page)
-		if err != nil {
-			return err
-		}
-		m, err := meta.ListAccessor(list)
-		if err == nil {
-			err = meta.EachListItem(list, func(o runtime.Object) error { yield(o); return nil })
-		}
-		if err != nil || m.GetContinue() == "" {
-			return err
-		}
-		page.Continue = m.GetContinue()
-	}
+	all.held.slices = nil // they are rarely needed, so Slices asks for them
+	p.held, p.err = all.held, errors.Join(p.err, all.err)
 }

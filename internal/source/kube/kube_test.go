@@ -214,10 +214,8 @@ func TestEndpointsAreInTimeAfterManyChanges(t *testing.T) {
 
 func TestStreamedListsAreConvertedOneByOne(t *testing.T) {
 	q := newQueue()
-	s := &store[*discoveryv1.EndpointSlice, *source.SliceObject]{
-		queue: q, convert: source.Slice,
-		objects: func(b *source.Batch) *source.Objects[*source.SliceObject] { return &b.Slices },
-	}
+	in, _ := source.InputOf(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"))
+	s := newStore(q, in)
 	one, err := s.Transformer()(webSlice)
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/kubernetes"
+
+	"minato/internal/source"
 )
 
 // ErrUnreadable marks an answer of the API that asking again would not change.
@@ -50,7 +52,7 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 	if !apierrors.IsForbidden(err) {
 		return nil, err
 	}
-	list, err := only(all, named(name)).List(ctx, metav1.ListOptions{})
+	list, err := all.List(ctx, narrowed(metav1.ListOptions{}, source.Query{Name: name}))
 	if err != nil {
 		return nil, err
 	}

@@ -11,26 +11,10 @@ import (
 	"minato/internal/source"
 )
 
-// nodes watches the Node with a name, or all of them if the name is empty.
-func (w *watcher) nodes(name string) {
-	all := w.client.CoreV1().Nodes()
-	objects := func(b *source.Batch) *source.Objects[*model.Node] {
-		b.OneNode = name != "" // in the same batch as the list
-		return &b.Nodes
-	}
-	if name == "" {
-		follow(w, all, always(source.Node), objects)
-	} else {
-		follow(w, only(all, named(name)), always(source.Node), objects)
-	}
-}
-
 // followOwnNode watches one Node until ctx ends, because the reports of all kubelets are most of what an idle proxy
 // would read. If a Service asks for a port that the cluster uses on every node, it changes to watching all Nodes: only
 // they tell whether the Service may have the port at its address. It does the same when allNodes is closed.
 func (w *watcher) followOwnNode(ctx context.Context, b *source.Builder, name string, allNodes <-chan struct{}) {
-	one := watcher{client: w.client, queue: w.queue}
-	one.nodes(name)
 	narrow, widen := context.WithCancel(ctx)
 	go func() {
 		defer widen()
@@ -46,11 +30,9 @@ func (w *watcher) followOwnNode(ctx context.Context, b *source.Builder, name str
 			}
 		}
 	}()
-	one.reflectors[0].RunWithContext(narrow)
+	w.follow(narrow, source.NodeInput(name))
 	if ctx.Err() == nil {
-		all := watcher{client: w.client, queue: w.queue}
-		all.nodes("")
-		all.reflectors[0].RunWithContext(ctx)
+		w.follow(ctx, source.NodeInput(""))
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
+	"minato/internal/source"
 	"minato/internal/sys/wake"
 )
 
@@ -34,15 +35,16 @@ type optional struct {
 	client   dynamic.Interface
 	kind     schema.GroupVersionResource
 	versions []string // that will do, the best one first; none: only that of kind
+	query    source.Query
 	recheck  time.Duration
 	found    bool      // the API had the kind when it was last asked
 	refused  time.Time // when the API last forbade to watch the definition
 }
 
 // List returns an empty list without a resource version if the API does not have the kind.
-func (l *optional) List(ctx context.Context, o metav1.ListOptions) (*unstructured.UnstructuredList, error) {
+func (l *optional) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	all, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (*unstructured.UnstructuredList, error) {
-		return r.List(ctx, o)
+		return r.List(ctx, narrowed(o, l.query))
 	})
 	if l.found = !apierrors.IsNotFound(err); !l.found {
 		return &unstructured.UnstructuredList{}, nil
@@ -52,6 +54,7 @@ func (l *optional) List(ctx context.Context, o metav1.ListOptions) (*unstructure
 
 // Watch waits until the API has the kind. A watch without a resource version begins with all objects.
 func (l *optional) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+	o = narrowed(o, l.query)
 	for {
 		w, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (watch.Interface, error) { return r.Watch(ctx, o) })
 		if !apierrors.IsNotFound(err) || o.SendInitialEvents != nil { // the latter is a list, and List follows if it fails
@@ -75,10 +78,10 @@ func (l *optional) Watch(ctx context.Context, o metav1.ListOptions) (watch.Inter
 
 // inAnyVersion sends a request in the best version that the API has.
 func inAnyVersion[T any](l *optional, send func(dynamic.ResourceInterface) (T, error)) (T, error) {
-	answer, err := send(l.client.Resource(l.kind))
+	answer, err := send(l.client.Resource(l.kind).Namespace(l.query.Namespace))
 	for _, version := range l.versions {
 		if version != l.kind.Version && apierrors.IsNotFound(err) {
-			answer, err = send(l.client.Resource(l.kind.GroupResource().WithVersion(version)))
+			answer, err = send(l.client.Resource(l.kind.GroupResource().WithVersion(version)).Namespace(l.query.Namespace))
 		}
 	}
 	return answer, err
@@ -89,9 +92,8 @@ func (l *optional) awaitDefinition(ctx context.Context) bool {
 	if time.Since(l.refused) < askRightsAgain {
 		return false
 	}
-	name, o := l.kind.GroupResource().String(), metav1.ListOptions{}
-	named(name)(&o)
-	w, err := l.client.Resource(definitions).Watch(ctx, o)
+	name := l.kind.GroupResource().String()
+	w, err := l.client.Resource(definitions).Watch(ctx, narrowed(metav1.ListOptions{}, source.Query{Name: name}))
 	if apierrors.IsForbidden(err) {
 		if l.refused.IsZero() {
 			klog.InfoS("the account may not watch a missing CustomResourceDefinition, so the agent polls for it",

@@ -12,12 +12,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/model"
+	"minato/internal/source"
 )
 
 // Pods asks the API about pods and what surrounds them, to answer a user's question, because snapshots know pods only
@@ -32,7 +34,7 @@ type Pods struct {
 	Namespaces []string
 
 	held     *held // all objects, after Add or Load
-	pods     map[podQuery]podList
+	pods     map[source.Query]podList
 	policies map[string][]model.NetworkPolicy
 	labels   map[string]map[string]string
 	slices   map[string]map[string]string
@@ -41,8 +43,6 @@ type Pods struct {
 	refused  []string // their resources
 	err      error
 }
-
-type podQuery struct{ namespace, labels, fields string }
 
 type podList struct {
 	pods  []model.Pod
@@ -57,7 +57,7 @@ func (p *Pods) Unread() []string { return p.unread }
 
 // failed records an error, and reports whether there is one.
 func (p *Pods) failed(err error, resource, namespace string) bool {
-	what := Scope(resource, namespace)
+	what := source.Scope(resource, namespace)
 	switch {
 	case err == nil:
 		return false
@@ -72,12 +72,10 @@ func (p *Pods) failed(err error, resource, namespace string) bool {
 // Refused reports whether the account has lacked the right to list a resource.
 func (p *Pods) Refused(resource string) bool { return slices.Contains(p.refused, resource) }
 
-// Scope words the objects that a list asks for.
-func Scope(resource, namespace string) string {
-	if namespace == "" {
-		return resource + " in the whole cluster"
-	}
-	return resource + " in namespace " + namespace
+// each yields the objects of a query, and reports whether they could be read.
+func each[O source.Object](p *Pods, k source.Kind, q source.Query, yield func(O)) bool {
+	err := ReaderOf(p.Client).Each(p.Ctx, k, q, func(o source.Object) { yield(o.(O)) })
+	return !p.failed(err, k.Resource, q.Namespace)
 }
 
 // Pod returns a pod by name.
@@ -86,7 +84,7 @@ func (p *Pods) Pod(namespace, name string) (model.Pod, bool) {
 		pod, ok := p.held.byName[model.ObjectName{Namespace: namespace, Name: name}]
 		return pod, ok
 	}
-	pods, _ := p.list(podQuery{namespace: namespace, fields: fields.OneTermEqualSelector("metadata.name", name).String()})
+	pods, _ := p.list(source.Query{Namespace: namespace, Fields: "metadata.name=" + fields.EscapeValue(name)})
 	return find(pods, func(pod model.Pod) bool { return pod.Name == name })
 }
 
@@ -98,7 +96,7 @@ func (p *Pods) At(a netip.Addr) (model.Pod, bool) {
 	if p.held != nil {
 		return find(p.held.all, has)
 	}
-	return find(p.anywhere(podQuery{fields: "status.podIP=" + a.String()}), has)
+	return find(p.anywhere(source.Query{Fields: "status.podIP=" + a.String()}), has)
 }
 
 func find(pods []model.Pod, is func(model.Pod) bool) (model.Pod, bool) {
@@ -119,7 +117,7 @@ func (p *Pods) Selected(namespace, selector string) (pods []model.Pod, known boo
 	if p.held != nil {
 		return p.held.selected(namespace, selector), true
 	}
-	return p.list(podQuery{namespace: namespace, labels: selector})
+	return p.list(source.Query{Namespace: namespace, Labels: selector})
 }
 
 // Match returns the pods of all namespaces that match the selector of a Service.
@@ -127,7 +125,7 @@ func (p *Pods) Match(selector string) []model.Pod {
 	if p.held != nil {
 		return p.held.selected("", selector)
 	}
-	return p.anywhere(podQuery{labels: selector})
+	return p.anywhere(source.Query{Labels: selector})
 }
 
 // On returns the pods of a node that have not ended.
@@ -135,18 +133,18 @@ func (p *Pods) On(node string) (pods []model.Pod) {
 	if p.held != nil {
 		pods = slices.Clone(p.held.all)
 	} else {
-		pods = p.anywhere(podQuery{fields: "spec.nodeName=" + node})
+		pods = p.anywhere(source.Query{Fields: "spec.nodeName=" + node})
 	}
 	return slices.DeleteFunc(pods, func(pod model.Pod) bool { return pod.Node != node || pod.Ended() })
 }
 
 // anywhere lists pods in all namespaces, or else in those that the account may read.
-func (p *Pods) anywhere(q podQuery) []model.Pod {
+func (p *Pods) anywhere(q source.Query) []model.Pod {
 	pods, known := p.list(q)
 	if known {
 		return pods
 	}
-	for _, q.namespace = range p.Namespaces {
+	for _, q.Namespace = range p.Namespaces {
 		some, _ := p.list(q)
 		pods = append(pods, some...)
 	}
@@ -154,15 +152,9 @@ func (p *Pods) anywhere(q podQuery) []model.Pod {
 }
 
 // list returns a copy, which the caller may change.
-func (p *Pods) list(q podQuery) (pods []model.Pod, known bool) {
+func (p *Pods) list(q source.Query) (pods []model.Pod, known bool) {
 	l := memo(&p.pods, q, func() (l podList) {
-		list, err := p.Client.CoreV1().Pods(q.namespace).List(p.Ctx,
-			metav1.ListOptions{LabelSelector: q.labels, FieldSelector: q.fields})
-		if l.known = !p.failed(err, "pods", q.namespace); l.known {
-			for i := range list.Items {
-				l.pods = append(l.pods, Pod(&list.Items[i]))
-			}
-		}
+		l.known = each(p, source.PodKind, q, func(o *corev1.Pod) { l.pods = append(l.pods, Pod(o)) })
 		return l
 	})
 	return slices.Clone(l.pods), l.known
@@ -186,13 +178,10 @@ func (p *Pods) Slices(namespace string) map[string]string {
 		return p.held.slices[namespace]
 	}
 	return memo(&p.slices, namespace, func() map[string]string {
-		list, err := p.Client.DiscoveryV1().EndpointSlices(namespace).List(p.Ctx, metav1.ListOptions{})
-		if p.failed(err, "endpointslices", namespace) {
-			return nil
-		}
 		all := map[string]string{}
-		for i := range list.Items {
-			all[list.Items[i].Name] = list.Items[i].Labels[discoveryv1.LabelServiceName]
+		add := func(o *discoveryv1.EndpointSlice) { all[o.Name] = o.Labels[discoveryv1.LabelServiceName] }
+		if !each(p, source.SliceKind, source.Query{Namespace: namespace}, add) {
+			return nil
 		}
 		return all
 	})
@@ -204,16 +193,12 @@ func (p *Pods) NetworkPolicies(namespace string) []model.NetworkPolicy {
 		return slices.Clone(p.held.policies[namespace])
 	}
 	return slices.Clone(memo(&p.policies, namespace, func() (all []model.NetworkPolicy) {
-		list, err := p.Client.NetworkingV1().NetworkPolicies(namespace).List(p.Ctx, metav1.ListOptions{})
-		if p.failed(err, "networkpolicies", namespace) {
-			return nil
-		}
-		for i := range list.Items {
-			policy, err := NetworkPolicy(&list.Items[i])
+		each(p, source.NetworkPolicyKind, source.Query{Namespace: namespace}, func(o *networkingv1.NetworkPolicy) {
+			policy, err := NetworkPolicy(o)
 			if p.err = errors.Join(p.err, err); err == nil {
 				all = append(all, policy)
 			}
-		}
+		})
 		return all
 	}))
 }

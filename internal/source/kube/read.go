@@ -5,13 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -75,95 +72,26 @@ func CurrentContext() string {
 	return cfg.CurrentContext
 }
 
-// ReadWith returns the present state of a cluster in which minato need not run: Services, EndpointSlices, Nodes,
-// Namespaces and Ingresses. It treats every Ingress as a minato with these flags would after taking it over. The
+// ReadWith returns the present state of a cluster in which minato need not run: Services, EndpointSlices, Nodes
+// and Ingresses. It treats every Ingress as a minato with these flags would after taking it over. The
 // Ingresses have no certificates. If the account lacks rights, the error names all of them.
 func ReadWith(ctx context.Context, client kubernetes.Interface, policy model.IngressPolicy) (*model.Snapshot, error) {
-	if err := mayRead(ctx, client); err != nil {
-		return nil, err
-	}
-	b, w := source.NewBuilder(), watcher{client: client, queue: newQueue()}
-	w.services()
-	w.ingresses()
-	b.Update(func(batch *source.Batch) {
-		batch.Policy.AdoptAll, batch.Policy.IngressPolicy = true, policy
-		// Without these lists, the Builder keeps the Ingresses back.
-		batch.Secrets.Replace(nil)
-		batch.Passwords.Replace(nil)
-		batch.Headers.Replace(nil)
-	})
-	if err := readControllers(ctx, client, b); err != nil {
-		return nil, err
-	}
-	changed, cancel := b.Subscribe()
-	defer cancel()
-	watching, stop := context.WithCancel(ctx)
-	ended := make(chan error, 1)
-	go func() { ended <- w.run(watching, b) }()
-	defer func() { stop(); <-ended }()
-	for {
-		if s := b.Current(); s.Complete && s.IngressesKnown {
-			b.Update(func(batch *source.Batch) { batch.Policy.AgentService = source.FindAgentService(s) })
-			return b.Current(), nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, fmt.Errorf("read the cluster: %w", ctx.Err())
-		}
-	}
-}
-
-// EachControllerMap yields the ConfigMaps of a query.
-func EachControllerMap(ctx context.Context, client API, q source.ConfigMapQuery, yield func(runtime.Object)) error {
-	return Each(ctx, controllerMaps(client, q), yield)
-}
-
-// mayRead tries to read each kind of object once, because a watch would wait forever for a missing right.
-func mayRead(ctx context.Context, client kubernetes.Interface) error {
-	if _, err := client.Discovery().ServerVersion(); err != nil {
-		return fmt.Errorf("connect to the cluster's API: %w", err)
-	}
-	core := client.CoreV1()
+	s, unread, err := source.Load(ctx, ReaderOf(client), source.Options{Jobs: source.Jobs{Nodes: true, Ingresses: true},
+		Policy: source.Policy{AdoptAll: true, IngressPolicy: policy}, NoSecrets: true,
+		Omit: func(in source.Input) bool { return in.Names != nil }})
 	var missing []string
-	for resource, err := range map[string]error{
-		"services": tryList(ctx, core.Services("")), "nodes": tryList(ctx, core.Nodes()),
-		"namespaces": tryList(ctx, core.Namespaces()), "pods": tryList(ctx, core.Pods("")),
-		"endpointslices": tryList(ctx, client.DiscoveryV1().EndpointSlices("")),
-		"ingresses":      tryList(ctx, client.NetworkingV1().Ingresses("")),
-	} {
-		if apierrors.IsForbidden(err) {
-			missing = append(missing, resource)
-		} else if err != nil {
-			return fmt.Errorf("read the %s of the cluster: %w", resource, err)
+	for _, u := range unread {
+		if !u.Kind.Is(source.IngressClassKind, source.ConfigMapKind) {
+			missing = append(missing, u.Kind.Resource)
 		}
 	}
 	if len(missing) == 0 {
-		return nil
+		return s, err
 	}
 	slices.Sort(missing)
-	return fmt.Errorf("this account may not read the %s of the whole cluster; an administrator can allow it with a "+
+	return nil, fmt.Errorf("this account may not read the %s of the whole cluster; an administrator can allow it with a "+
 		"ClusterRole: kubectl create clusterrole minato-explain --verb=get,list,watch --resource=%s",
 		strings.Join(missing, ", "), strings.Join(missing, ","))
-}
-
-func tryList[L runtime.Object](ctx context.Context, l lister[L]) error {
-	_, err := l.List(ctx, metav1.ListOptions{Limit: 1})
-	return err
-}
-
-// Domain returns the domain of a cluster's names, as the Corefile of CoreDNS has it. It is cluster.local if the account
-// may not read the Corefile, or if there is none.
-func Domain(ctx context.Context, client kubernetes.Interface) string {
-	text, files := "", map[string]string{}
-	for _, name := range []string{source.DNSConfigName, source.DNSConfigCustomName} {
-		if o, err := client.CoreV1().ConfigMaps(source.DNSConfigNamespace).Get(ctx, name, metav1.GetOptions{}); err == nil {
-			if maps.Copy(files, o.Data); name == source.DNSConfigName {
-				text = o.Data["Corefile"]
-			}
-		}
-	}
-	return DomainIn(text, files)
 }
 
 // DomainIn returns the domain of a cluster's names in a Corefile, which may import files.

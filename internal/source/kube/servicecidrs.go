@@ -11,6 +11,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+
+	"minato/internal/source"
 )
 
 // askAgain is how often an agent asks for ServiceCIDRs that the API does not have or forbids.
@@ -20,7 +22,7 @@ const askAgain = 10 * time.Minute
 // with ctx. If the API is older than Kubernetes 1.33, or the account lacks the right, it says so once, and asks rarely.
 func WatchServiceCIDRs(ctx context.Context, client kubernetes.Interface, log *slog.Logger,
 	changed func(map[string][]netip.Prefix)) {
-	reflector := cache.NewReflector(listWatch(&watcher{client: client}, client.NetworkingV1().ServiceCIDRs()),
+	reflector := cache.NewReflector(listWatch(client, ResourceOf(client, source.ServiceCIDRKind, source.Query{})),
 		new(networkingv1.ServiceCIDR), &cidrStore{map[string][]netip.Prefix{}, changed}, 0)
 	runOptional(ctx, reflector, askAgain, func(err error) {
 		log.Info("ServiceCIDRs cannot be read, so only the ranges of --service-cidr are guarded", "error", err)
@@ -49,7 +51,7 @@ func (s *cidrStore) edit(gone bool, objects ...any) error {
 		if !ok {
 			return fmt.Errorf("watch gave a %T", obj)
 		}
-		if s.ranges[o.Name] = serviceRanges(o); gone {
+		if s.ranges[o.Name] = ServiceRanges(o); gone {
 			delete(s.ranges, o.Name)
 		}
 	}
@@ -57,7 +59,8 @@ func (s *cidrStore) edit(gone bool, objects ...any) error {
 	return nil
 }
 
-func serviceRanges(o *networkingv1.ServiceCIDR) (ranges []netip.Prefix) {
+// ServiceRanges returns the valid ranges of a ServiceCIDR.
+func ServiceRanges(o *networkingv1.ServiceCIDR) (ranges []netip.Prefix) {
 	for _, cidr := range o.Spec.CIDRs {
 		if p, err := netip.ParsePrefix(cidr); err == nil {
 			ranges = append(ranges, p)

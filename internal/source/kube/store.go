@@ -3,79 +3,103 @@ package kube
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
 
+	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/sys/wake"
 )
 
-// store is a cache.ReflectorStore that stores nothing. It converts every object on arrival and queues it as an edit. O
-// is the API type, and T is the type into which package source converts it.
-type store[O metav1.Object, T any] struct {
+// store is a cache.ReflectorStore that stores nothing. It converts every object on arrival and queues it as an edit.
+type store struct {
 	queue   *queue
-	convert func(O) (T, bool)
-	objects func(*source.Batch) *source.Objects[T]
-	patient bool // see queue.push
+	input   source.Input
+	name    model.ObjectName // of its only object, if the Input has Names
+	goType  reflect.Type
+	patient bool        // see queue.push
+	listed  atomic.Bool // at least once
 }
 
-func (s *store[O, T]) Add(obj any) error { return s.Update(obj) }
+func newStore(q *queue, in source.Input) *store {
+	return &store{queue: q, input: in, goType: reflect.TypeOf(in.New()), patient: in.Is(source.SliceKind)}
+}
 
-func (s *store[O, T]) Update(obj any) error {
-	o, ok := obj.(O)
-	if !ok {
-		return fmt.Errorf("watch gave a %T", obj)
+// convert takes an API object, or one that Transformer has converted.
+func (s *store) convert(obj any) (source.Converted, error) {
+	if c, ok := obj.(source.Converted); ok {
+		return c, nil
 	}
-	s.take(source.Read(o, s.convert))
+	if reflect.TypeOf(obj) != s.goType {
+		return nil, fmt.Errorf("the API gave a %T", obj)
+	}
+	o := obj.(source.Object)
+	c := s.input.Convert(o)
+	if c.Err() != nil && !c.Counts() && s.input.ForGateways() {
+		klog.ErrorS(c.Err(), "an object of the Gateway API is ignored", "kind", s.input.Name, "name", klog.KObj(o))
+	}
+	return c, nil
+}
+
+func (s *store) Add(obj any) error { return s.Update(obj) }
+
+func (s *store) Update(obj any) error {
+	c, err := s.convert(obj)
+	if err == nil {
+		s.queue.push(s.patient, func(b *source.Batch) { s.input.Take(b, c) })
+	}
+	return err
+}
+
+func (s *store) Delete(obj any) error {
+	if reflect.TypeOf(obj) != s.goType {
+		return fmt.Errorf("the API gave a %T", obj)
+	}
+	if s.input.Names != nil {
+		return s.Replace(nil, "")
+	}
+	name := source.NameOf(obj.(source.Object))
+	s.queue.push(s.patient, func(b *source.Batch) { s.input.Delete(b, name) })
 	return nil
 }
 
-func (s *store[O, T]) take(r source.Reading[T]) {
-	s.queue.push(s.patient, func(b *source.Batch) { source.Take(b, s.objects(b), r) })
-}
-
-func (s *store[O, T]) Delete(obj any) error {
-	o, ok := obj.(O)
-	if !ok {
-		return fmt.Errorf("watch gave a %T", obj)
-	}
-	s.take(source.Gone[T](source.NameOf(o)))
-	return nil
-}
-
-// Replace processes a complete list. It contains API objects, or objects that Transformer has converted.
-func (s *store[O, T]) Replace(list []any, _ string) error {
-	all := make([]source.Reading[T], 0, len(list))
-	for _, obj := range list {
-		if o, ok := obj.(O); ok {
-			obj = source.Read(o, s.convert)
+// Replace processes a complete list.
+func (s *store) Replace(list []any, _ string) (err error) {
+	all := make([]source.Converted, len(list))
+	for i, obj := range list {
+		if all[i], err = s.convert(obj); err != nil {
+			return err
 		}
-		r, ok := obj.(source.Reading[T])
-		if !ok {
-			return fmt.Errorf("list gave a %T", obj)
-		}
-		all = append(all, r)
 	}
-	s.queue.push(false, func(b *source.Batch) { source.TakeAll(b, s.objects(b), all) })
+	s.listed.Store(true)
+	s.queue.push(false, func(b *source.Batch) { s.input.Answer(b, s.name, all, nil) })
 	return nil
 }
 
-func (s *store[O, T]) Resync() error { return nil }
+func (s *store) Resync() error { return nil }
 
 // Transformer makes a Reflector convert the objects of a streamed list one by one. So they are never all in memory at
 // the same time.
-func (s *store[O, T]) Transformer() cache.TransformFunc {
-	return func(obj any) (any, error) {
-		o, ok := obj.(O)
-		if !ok {
-			return nil, fmt.Errorf("watch gave a %T", obj)
-		}
-		return source.Read(o, s.convert), nil
+func (s *store) Transformer() cache.TransformFunc {
+	return func(obj any) (any, error) { return s.convert(obj) }
+}
+
+// substitute carries out source.Substitute.
+func (s *store) substitute(refused error) {
+	if !s.listed.Load() {
+		s.queue.push(false, func(b *source.Batch) { s.input.Answer(b, s.name, nil, refused) })
 	}
+}
+
+// report carries out source.Report.
+func (s *store) report(refused bool) {
+	s.queue.push(false, func(b *source.Batch) { s.input.SetRefused(b, refused) })
 }
 
 // queue collects edits. Those that arrive while a batch is being processed form the next batch.

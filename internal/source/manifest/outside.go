@@ -39,7 +39,7 @@ func (s *Set) readCustom(o *object) {
 	s.Routes.addCustom(o)
 	s.reportPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.group())
-	isSetting := source.IsBGP(o.apiVersion, o.kind) ||
+	isSetting := slices.ContainsFunc(source.BGPKinds(), func(k source.BGPKind) bool { return k.Name == o.kind }) ||
 		slices.ContainsFunc(settingSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
 	if !isSetting && o.name != "" { // without a name, it is the configuration file of a tool
 		s.custom[o.namespace] = append(s.custom[o.namespace], o)

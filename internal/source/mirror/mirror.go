@@ -1,4 +1,4 @@
-// Package mirror is a read-only client for a program that reads a cluster again and again, such as the dashboard. It
+// Package mirror is a source.Reader for a program that reads a cluster again and again, such as the dashboard. It
 // lists each large kind of object once, keeps that copy current by a watch, and answers further lists from memory. It
 // repeats the API's other answers for a while.
 //
@@ -21,6 +21,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"minato/internal/model"
+	"minato/internal/source"
 	"minato/internal/source/kube"
 )
 
@@ -43,7 +45,7 @@ type Mirror struct {
 // scope is a resource in a namespace, or in the whole cluster if the namespace is empty.
 type scope struct{ resource, namespace string }
 
-func (s scope) String() string { return kube.Scope(s.resource, s.namespace) }
+func (s scope) String() string { return source.Scope(s.resource, s.namespace) }
 
 // New returns a Mirror for the cluster of a kubeconfig's context. Its watches end with ctx.
 func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
@@ -69,13 +71,38 @@ func Of(ctx context.Context, direct, rest kubernetes.Interface) *Mirror {
 	return &Mirror{ctx: ctx, direct: direct, rest: rest, copies: map[scope]*watched{}}
 }
 
-// Client returns the client that answers from memory. Its objects are shared, and must not be changed.
+// Client returns a client whose kube.ReaderOf answers from memory. Use a new one for each read of the cluster.
 func (m *Mirror) Client() kubernetes.Interface {
-	others := kube.Custom(m.rest)
-	if others != nil {
-		others = custom{others, m}
+	return kube.WithReader(m.rest, reader{m, kube.NewReader(m.rest)})
+}
+
+// reader is the source.Reader of a Mirror.
+type reader struct {
+	mirror *Mirror
+	api    *kube.Reader
+}
+
+// Each uses the copy of the whole cluster or, if the account may not have that, the copy of the namespace.
+func (r reader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+	if _, err := q.Matcher(); err != nil || !isLarge(k) {
+		return r.api.Each(ctx, k, q, yield)
 	}
-	return kube.WithCustom(client{m.rest, m}, others)
+	return r.api.InBestVersion(k, func(k source.Kind) error {
+		c, err := r.mirror.copyOf(ctx, k, "")
+		if apierrors.IsForbidden(err) && q.Namespace != "" {
+			c, err = r.mirror.copyOf(ctx, k, q.Namespace)
+		}
+		if err != nil {
+			return err
+		}
+		return c.each(ctx, k, q, yield)
+	})
+}
+
+// isLarge reports whether a kind is worth a watch.
+func isLarge(k source.Kind) bool {
+	return k.Group == model.GatewayGroup || k.Is(source.ServiceKind, source.SliceKind, source.EndpointsKind,
+		source.PodKind, source.NodeKind, source.NamespaceKind, source.IngressKind, source.NetworkPolicyKind)
 }
 
 // Changes returns a number that grows whenever a copy changes.
@@ -121,10 +148,12 @@ func (m *Mirror) all() []*watched {
 
 // copyOf returns the copy of a scope, after its first list. A first list that the API has refused is tried again after
 // MaxAge, and one that has failed otherwise at the next call.
-func (m *Mirror) copyOf(ctx context.Context, s scope, api listWatcher) (*watched, error) {
+func (m *Mirror) copyOf(ctx context.Context, k source.Kind, namespace string) (*watched, error) {
+	s := scope{k.Resource, namespace}
 	m.mu.Lock()
 	c := m.copies[s]
 	if c == nil {
+		api := kube.ResourceOf(m.direct, k, source.Query{Namespace: namespace})
 		c = &watched{scope: s, api: api, changes: &m.changes, listed: make(chan struct{})}
 		m.copies[s] = c
 		go m.keep(c)

@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
+	"minato/internal/source"
 	"minato/internal/source/kube"
 )
 
@@ -44,13 +45,12 @@ func listed(t *testing.T, m *Mirror, namespace string, o metav1.ListOptions) str
 	t.Helper()
 	defer synctest.Wait()
 	synctest.Wait()
-	list, err := m.Client().CoreV1().Pods(namespace).List(t.Context(), o)
-	if err != nil {
-		return "error " + string(apierrors.ReasonForError(err))
-	}
 	var names []string
-	for _, p := range list.Items {
-		names = append(names, p.Namespace+"/"+p.Name)
+	q := source.Query{Namespace: namespace, Labels: o.LabelSelector, Fields: o.FieldSelector}
+	if err := kube.ReaderOf(m.Client()).Each(t.Context(), source.PodKind, q, func(p source.Object) {
+		names = append(names, source.NameOf(p).String())
+	}); err != nil {
+		return "error " + string(apierrors.ReasonForError(err))
 	}
 	return strings.Join(names, " ")
 }
@@ -108,12 +108,17 @@ func TestRoutesAreListedOnceAndWatched(t *testing.T) {
 		routes := schema.GroupVersionResource{Group: "gateway.networking.k8s.io", Version: "v1", Resource: "httproutes"}
 		custom := dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(),
 			map[schema.GroupVersionResource]string{routes: "HTTPRouteList"})
-		api := kube.WithCustom(fake.NewSimpleClientset(), custom)
-		client := kube.Custom(Of(t.Context(), api, api).Client()).Resource(routes).Namespace("shop")
+		core := fake.NewSimpleClientset()
+		core.Resources = []*metav1.APIResourceList{{GroupVersion: routes.GroupVersion().String(),
+			APIResources: []metav1.APIResource{{Name: routes.Resource}}}}
+		api := kube.WithCustom(core, custom)
+		r := kube.ReaderOf(Of(t.Context(), api, api).Client())
+		in, _ := source.InputOf(routes.GroupVersion().WithKind("HTTPRoute"))
 		for want := range 3 {
-			list, err := client.List(t.Context(), metav1.ListOptions{})
-			if err != nil || len(list.Items) != want {
-				t.Fatalf("%v, %v, want %d routes", list, err, want)
+			got := 0
+			err := r.Each(t.Context(), in.Kind, source.Query{Namespace: "shop"}, func(source.Object) { got++ })
+			if err != nil || got != want {
+				t.Fatalf("%d, %v, want %d routes", got, err, want)
 			}
 			synctest.Wait()
 			route := &unstructured.Unstructured{}

@@ -9,14 +9,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"minato/internal/source"
+	"minato/internal/source/kube"
 )
 
 const (
-	pageSize = 2000
 	// After a failed watch, the pause before the next list doubles from minPause to maxPause. A list that fails costs
 	// the API little, so it is repeated after retryPause.
 	minPause   = time.Second
@@ -24,43 +24,28 @@ const (
 	retryPause = 3 * time.Second
 )
 
-type object interface {
-	runtime.Object
-	metav1.Object
-}
-
-type listWatcher struct {
-	list  func(context.Context, metav1.ListOptions) (runtime.Object, error)
-	watch func(context.Context, metav1.ListOptions) (watch.Interface, error)
-}
-
 // watched is the copy of one scope. It does not use client-go's Reflector, which hides its errors, and lists every few
 // seconds if the account may not watch.
 type watched struct {
 	scope    scope
-	api      listWatcher
+	api      kube.Resource
 	changes  *atomic.Uint64
 	listed   chan struct{} // closed after the first list, when firstErr is set
 	firstErr error
 	version  string // the resourceVersion of the copy
 
 	mu      sync.Mutex // guards all below
-	objects objects
+	objects source.Memory
 	polled  bool  // the account may not watch
 	err     error // why the copy is out of date
 }
 
-// objects are kept by namespace and name.
-type objects map[string]map[string]object
-
-func (all objects) put(o object) {
+// trimmed drops the managed fields of a pod, which are half of its size.
+func trimmed(o source.Object) source.Object {
 	if pod, ok := o.(*corev1.Pod); ok {
-		pod.ManagedFields = nil // half of its size
+		pod.ManagedFields = nil
 	}
-	if all[o.GetNamespace()] == nil {
-		all[o.GetNamespace()] = map[string]object{}
-	}
-	all[o.GetNamespace()][o.GetName()] = o
+	return o
 }
 
 func (c *watched) state() (polled bool, err error) {
@@ -75,43 +60,26 @@ func (c *watched) setState(polled bool, err error) {
 	c.polled, c.err = polled, err
 }
 
-// matching returns objects of a namespace, or of all if it is empty.
-func (c *watched) matching(namespace string, matches func(object) bool) (found []object) {
+// each yields the objects of a query. It holds no lock meanwhile, so a slow reader does not delay the watch.
+func (c *watched) each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+	var found []source.Object
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	searched := c.objects
-	if namespace != "" {
-		searched = objects{namespace: c.objects[namespace]}
+	err := c.objects.Each(ctx, k, q, func(o source.Object) { found = append(found, o) })
+	c.mu.Unlock()
+	for _, o := range found {
+		yield(o)
 	}
-	for _, byName := range searched {
-		for _, o := range byName {
-			if matches(o) {
-				found = append(found, o)
-			}
-		}
-	}
-	return found
+	return err
 }
 
 // list replaces the copy.
 func (c *watched) list(ctx context.Context) error {
-	all := objects{}
-	for o := (metav1.ListOptions{Limit: pageSize}); ; {
-		page, err := c.api.list(ctx, o)
-		if err != nil {
-			return err
-		}
-		m, err := meta.ListAccessor(page)
-		if err == nil { // each object is copied, so that the last one of a page does not keep the whole page in memory
-			err = meta.EachListItemWithAlloc(page, func(o runtime.Object) error { all.put(o.(object)); return nil })
-		}
-		if err != nil {
-			return err
-		}
-		if o.Continue, c.version = m.GetContinue(), m.GetResourceVersion(); o.Continue == "" {
-			break
-		}
+	all := source.Memory{}
+	version, err := c.api.Each(ctx, func(o source.Object) { all.Put(trimmed(o)) })
+	if err != nil {
+		return err
 	}
+	c.version = version
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.objects, c.err = all, nil
@@ -159,12 +127,12 @@ func (c *watched) empty() {
 	if len(c.objects) > 0 {
 		c.changes.Add(1)
 	}
-	c.objects, c.err = objects{}, nil
+	c.objects, c.err = source.Memory{}, nil
 }
 
 // watch applies events until the watch or ctx ends.
 func (c *watched) watch(ctx context.Context) error {
-	w, err := c.api.watch(ctx, metav1.ListOptions{ResourceVersion: c.version, AllowWatchBookmarks: true})
+	w, err := c.api.Watch(ctx, metav1.ListOptions{ResourceVersion: c.version, AllowWatchBookmarks: true})
 	if err != nil {
 		return err
 	}
@@ -172,7 +140,7 @@ func (c *watched) watch(ctx context.Context) error {
 	defer context.AfterFunc(ctx, w.Stop)()
 	c.setState(false, nil)
 	for event := range w.ResultChan() {
-		o, ok := event.Object.(object)
+		o, ok := event.Object.(source.Object)
 		if event.Type == watch.Error || !ok {
 			return apierrors.FromObject(event.Object)
 		}
@@ -183,13 +151,13 @@ func (c *watched) watch(ctx context.Context) error {
 	return nil
 }
 
-func (c *watched) apply(event watch.EventType, o object) {
+func (c *watched) apply(event watch.EventType, o source.Object) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if event == watch.Deleted {
-		delete(c.objects[o.GetNamespace()], o.GetName())
+		c.objects.Delete(o)
 	} else {
-		c.objects.put(o)
+		c.objects.Put(trimmed(o))
 	}
 	c.changes.Add(1)
 }

@@ -1,0 +1,127 @@
+package source
+
+import (
+	"cmp"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"minato/internal/model"
+)
+
+// Input is a row of the table of Inputs: some objects of one kind, their converter, and their place in a Batch.
+type Input struct {
+	Kind
+	Converter
+	Query     Query
+	OnRefusal Refusal
+	// Omitted says that the objects are not requested, and that there are taken to be none.
+	Omitted bool
+	// Needed is closed when the objects may be requested; nil if they may at once.
+	Needed <-chan struct{}
+	// Names is set if each object is requested by its name, and only while something refers to it. It returns a name
+	// once for each reference that has come or gone between two snapshots. Always has the names in the settings.
+	Names  func(last, next *model.Snapshot) (added, removed []model.ObjectName)
+	Always []model.ObjectName
+}
+
+// Refusal says what a watch does while its account may not read an Input. Objects that were read earlier always stay
+// in force, because an API server that has just started can refuse everything for a moment.
+type Refusal uint8
+
+const (
+	// Wait keeps back the part of the snapshot that needs the objects.
+	Wait Refusal = iota
+	// Ignore goes on without the objects: the account's manifests may be older than the program.
+	Ignore
+	// Report is like Ignore, but the snapshots name the missing right.
+	Report
+	// Doubt is Report for objects that protect something. It asks again before it believes the refusal.
+	Doubt
+	// Substitute goes on with a stand-in, which closes whatever the objects may protect.
+	Substitute
+)
+
+// Converter converts the objects of an Input, and puts them into a Batch. It hides the type that they have there.
+type Converter interface {
+	Convert(Object) Converted
+	// Take and Delete change one object.
+	Take(*Batch, Converted)
+	Delete(*Batch, model.ObjectName)
+	// TakeAll sets the complete list.
+	TakeAll(*Batch, []Converted)
+	// Answer takes the result of a request for one of the Names or, with the zero name, for the list. A missing or
+	// refused object gets its stand-in, and so does a refused list if it has one.
+	Answer(b *Batch, name model.ObjectName, found []Converted, refused error)
+	// SetRefused is for Report and Doubt.
+	SetRefused(*Batch, bool)
+}
+
+// Converted is a Reading of any type. Only the Converter that has made it can take it.
+type Converted interface {
+	// Counts is false if the object is ignored or set aside.
+	Counts() bool
+	// Err says why the object is set aside, or which of its fields are unknown or have the wrong type.
+	Err() error
+}
+
+type converter[T any] struct {
+	read    func(Object) Reading[T]
+	place   func(*Batch) *Objects[T]
+	missing func(model.ObjectName, error) T
+}
+
+func (c converter[T]) Convert(o Object) Converted             { return c.read(o) }
+func (c converter[T]) Take(b *Batch, one Converted)           { Take(b, c.place(b), one.(Reading[T])) }
+func (c converter[T]) Delete(b *Batch, name model.ObjectName) { Take(b, c.place(b), Gone[T](name)) }
+func (c converter[T]) SetRefused(b *Batch, refused bool)      { c.place(b).setRefused(refused) }
+
+func (c converter[T]) TakeAll(b *Batch, all []Converted) {
+	readings := make([]Reading[T], len(all))
+	for i, one := range all {
+		readings[i] = one.(Reading[T])
+	}
+	TakeAll(b, c.place(b), readings)
+}
+
+func (c converter[T]) Answer(b *Batch, name model.ObjectName, found []Converted, refused error) {
+	switch named := name != (model.ObjectName{}); {
+	case named && len(found) > 0:
+		c.Take(b, found[0])
+	case named:
+		c.Take(b, Reading[T]{name: name, value: c.missing(name, refused), ok: true})
+	case refused != nil && c.missing != nil:
+		c.place(b).Replace([]T{c.missing(name, refused)})
+	default:
+		c.TakeAll(b, found)
+	}
+}
+
+// some makes a Converter of a function that returns false for the objects that do not count.
+func some[O Object, T any](convert func(O) (T, bool), place func(*Batch) *Objects[T]) converter[T] {
+	return converter[T]{read: func(o Object) Reading[T] { return Read(o.(O), convert) }, place: place}
+}
+
+// every makes a Converter of a function for which all objects count.
+func every[O Object, T any](convert func(O) T, place func(*Batch) *Objects[T]) converter[T] {
+	return some(func(o O) (T, bool) { return convert(o), true }, place)
+}
+
+// untyped makes a Converter for a custom resource. The error of convert names the fields that do not fit; the object
+// counts all the same, unless the result is nil.
+func untyped[T any](convert func(*unstructured.Unstructured) (*T, error), place func(*Batch) *Objects[*T]) Converter {
+	return converter[*T]{place: place, read: func(o Object) Reading[*T] {
+		var misfit error
+		r := Read(o, func(o Object) (v *T, ok bool) {
+			v, misfit = convert(o.(*unstructured.Unstructured))
+			return v, v != nil
+		})
+		r.err = cmp.Or(r.err, misfit)
+		return r
+	}}
+}
+
+// or adds the stand-in that Substitute and Names need.
+func (c converter[T]) or(missing func(model.ObjectName, error) T) Converter {
+	c.missing = missing
+	return c
+}

@@ -1,0 +1,217 @@
+package source
+
+import (
+	"slices"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"minato/internal/model"
+	"minato/internal/source/gateway"
+)
+
+// Jobs select the Inputs, beside the Services and EndpointSlices that every job needs.
+type Jobs struct {
+	Nodes         bool
+	DNS           bool
+	LoadBalancing bool
+	Ingresses     bool
+	Gateways      bool // needs Ingresses
+}
+
+// AllJobs selects all Inputs.
+var AllJobs = Jobs{true, true, true, true, true}
+
+// Inputs is the table of all that snapshots are made of. The watch, Load and the readers of files follow it, so a new
+// kind needs only a row here. Use each result for one Builder only.
+func Inputs(j Jobs, p Policy, balancing LoadBalancerDefaults) []Input {
+	nodes := NodeInput("")
+	nodes.Omitted = !j.Nodes
+	// DNS needs the names of namespaces. Pools and listeners select them by their labels.
+	namespaces := Input{Kind: NamespaceKind,
+		Converter: every(NamespaceOf, func(b *Batch) *Objects[Namespace] { return &b.Namespaces })}
+	if !j.DNS && !j.LoadBalancing {
+		namespaces.Omitted, namespaces.OnRefusal = !j.Gateways, Ignore
+	}
+	all := []Input{
+		{Kind: ServiceKind, Converter: every(Service, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
+		{Kind: SliceKind, Converter: some(Slice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices })},
+		nodes, namespaces,
+	}
+	if j.DNS {
+		all = append(all, dnsInputs()...)
+	}
+	if j.LoadBalancing {
+		all = append(all, balancingInputs(balancing.Namespace())...)
+	}
+	if j.Ingresses {
+		all = append(all, ingressInputs(p)...)
+	}
+	if j.Gateways {
+		all = append(all, gatewayInputs()...)
+	}
+	return all
+}
+
+// DefaultInputs returns the Inputs of all jobs with the default settings.
+func DefaultInputs() []Input { return Inputs(AllJobs, Policy{}, LoadBalancerDefaults{}) }
+
+// InputOf returns the first of the DefaultInputs for the objects of a type.
+func InputOf(t schema.GroupVersionKind) (in Input, ok bool) {
+	for _, in := range DefaultInputs() {
+		if in.Name == t.Kind && in.Group == t.Group && slices.Contains(in.Versions, t.Version) {
+			return in, true
+		}
+	}
+	return Input{}, false
+}
+
+// NodeInput returns the Input of the Node with a name, or of all Nodes if the name is empty.
+func NodeInput(name string) Input {
+	return Input{Kind: NodeKind, Query: Query{Name: name}, Converter: every(Node, func(b *Batch) *Objects[*model.Node] {
+		b.OneNode = name != "" // in the same batch as the list
+		return &b.Nodes
+	})}
+}
+
+// dnsInputs names each ConfigMap, so that an account needs no right to read the others.
+func dnsInputs() []Input {
+	return []Input{
+		{Kind: ConfigMapKind, Query: Named(mainDNSConfig),
+			Converter: some(DNSConfig, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs })},
+		{Kind: ConfigMapKind, Query: Named(customDNSConfig),
+			Converter: some(DNSConfig, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSCustom })},
+	}
+}
+
+// balancingInputs has MetalLB's custom resources of all namespaces, so that misplaced ones get an Event. Only pods in
+// the namespace of the pools count as MetalLB: whoever may write there controls all addresses anyway.
+func balancingInputs(namespace string) []Input {
+	rivals := RivalLabels
+	if namespace == PoolConfigNamespace { // it has hardly any other pods, so one list does for both labels
+		rivals = [2]string{}
+	}
+	passwords := make(chan struct{})
+	needPasswords := sync.OnceFunc(func() { close(passwords) })
+	readBGP := func(u *unstructured.Unstructured) (*BGPObject, error) {
+		o := ReadBGP(u)
+		if o.namesSecret() && u.GetNamespace() == namespace {
+			needPasswords()
+		}
+		return o, o.misfit
+	}
+	all := []Input{
+		{Kind: ConfigMapKind, Query: Query{Namespace: namespace, Name: PoolConfigName},
+			Converter: some(PoolsIn(namespace), func(b *Batch) *Objects[*PoolConfig] { return &b.Pools })},
+		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[0]},
+			Converter: some(RivalPod, func(b *Batch) *Objects[Rival] { return &b.Rivals })},
+		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[1]}, Omitted: rivals[1] == "",
+			Converter: some(RivalPod, func(b *Batch) *Objects[Rival] { return &b.ChartRivals })},
+		{Kind: metalLB("IPAddressPool", "ipaddresspools"),
+			Converter: untyped(readAddressPool, func(b *Batch) *Objects[*PoolObject] { return &b.AddressPools })},
+		{Kind: metalLB("L2Advertisement", "l2advertisements"),
+			Converter: untyped(readAdvertisement, func(b *Batch) *Objects[*AdvertisementObject] { return &b.Advertisements })},
+		{Kind: SecretKind, Query: secretsOfType(namespace, corev1.SecretTypeBasicAuth), OnRefusal: Report, Needed: passwords,
+			Converter: some(BGPSecretOf, func(b *Batch) *Objects[BGPSecret] { return &b.BGPSecrets })},
+	}
+	for _, k := range BGPKinds() {
+		all = append(all, Input{Kind: k.Kind, OnRefusal: Report, Converter: untyped(readBGP, k.Objects)})
+	}
+	return all
+}
+
+// BGPKind is one of MetalLB's custom resources for BGP.
+type BGPKind struct {
+	Kind
+	Objects func(*Batch) *Objects[*BGPObject]
+}
+
+// BGPKinds returns the kinds that ReadBGP converts. The first one is BGPAdvertisement.
+func BGPKinds() []BGPKind {
+	type list = *Objects[*BGPObject]
+	return []BGPKind{
+		{metalLB("BGPAdvertisement", "bgpadvertisements"), func(b *Batch) list { return &b.BGPAdvertisements }},
+		{metalLB("BGPPeer", "bgppeers", "v1beta2"), func(b *Batch) list { return &b.BGPPeers }},
+		{metalLB("BFDProfile", "bfdprofiles"), func(b *Batch) list { return &b.BFDProfiles }},
+		{metalLB("Community", "communities"), func(b *Batch) list { return &b.Communities }},
+	}
+}
+
+func metalLB(name, resource string, newer ...string) Kind {
+	return Kind{Group: MetalLBGroup, Name: name, Resource: resource, Versions: append(newer, "v1beta1")}
+}
+
+func secretsOfType(namespace string, t corev1.SecretType) Query {
+	return Query{Namespace: namespace, Fields: "type=" + string(t)}
+}
+
+// ingressInputs has no Secrets but those of type kubernetes.io/tls, and those that an Ingress or the settings name.
+func ingressInputs(p Policy) []Input {
+	all := []Input{
+		{Kind: IngressKind, Converter: every(Ingress, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses })},
+		{Kind: IngressClassKind,
+			Converter: every(IngressClass, func(b *Batch) *Objects[*ClassObject] { return &b.IngressClasses })},
+		{Kind: SecretKind, Query: secretsOfType("", corev1.SecretTypeTLS),
+			Converter: some(Secret, func(b *Batch) *Objects[*SecretObject] { return &b.Secrets })},
+		{Kind: SecretKind, Names: namedBy(CertificateSecrets, ClassSecrets), Always: p.DefaultSecret(), OnRefusal: Substitute,
+			Converter: every(NamedSecret, func(b *Batch) *Objects[*SecretObject] { return &b.NamedSecrets }).or(NoSecret)},
+		{Kind: SecretKind, Names: namedBy(PasswordSecret, nil), OnRefusal: Substitute,
+			Converter: every(Passwords, func(b *Batch) *Objects[*PasswordObject] { return &b.Passwords }).or(NoPasswords)},
+		{Kind: ConfigMapKind, Names: namedBy(HeaderMap, ClassMaps), OnRefusal: Substitute,
+			Converter: every(Headers, func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).or(NoHeaders)},
+	}
+	for _, q := range p.ControllerQueries() {
+		matches, _ := q.Matcher() // the selectors are constants
+		convert := func(o *corev1.ConfigMap) (*ControllerMap, bool) { return ControllerConfig(o), matches(o) }
+		all = append(all, Input{Kind: ConfigMapKind, Query: q, OnRefusal: Substitute,
+			Converter: some(convert, func(b *Batch) *Objects[*ControllerMap] { return b.ControllerMaps(q) }).or(refusedMaps)})
+	}
+	return all
+}
+
+func gatewayInputs() []Input {
+	all := []Input{{Kind: ConfigMapKind, Names: namedByGateways, OnRefusal: Substitute,
+		Converter: every(CAs, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).or(NoCAs)}}
+	for _, k := range gateway.AllKinds() {
+		in := Input{Kind: Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions}, OnRefusal: Doubt,
+			Converter: untyped(readGatewayInput, func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[k.Name] })}
+		if k.Group == model.GatewayGroup { // only the policies of other vendors close routes
+			in.OnRefusal = Ignore
+		}
+		all = append(all, in)
+	}
+	return all
+}
+
+// namedBy makes Input.Names of a function for an Ingress, and of an optional one for the settings of a class.
+func namedBy(ingress func(*model.Ingress) []model.ObjectName,
+	class func(*model.Controller) []model.ObjectName) func(_, _ *model.Snapshot) (_, _ []model.ObjectName) {
+	return func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
+		for _, c := range model.Diff(last, next).Ingresses {
+			added, removed = append(added, ingress(c.New)...), append(removed, ingress(c.Old)...)
+		}
+		if class == nil || slices.Equal(last.Controllers, next.Controllers) {
+			return added, removed
+		}
+		for _, c := range next.Controllers {
+			added = append(added, class(c)...)
+		}
+		for _, c := range last.Controllers {
+			removed = append(removed, class(c)...)
+		}
+		return added, removed
+	}
+}
+
+func namedByGateways(last, next *model.Snapshot) (added, removed []model.ObjectName) {
+	next.GatewayAPI.ConfigMaps.Diff(last.GatewayAPI.ConfigMaps, func(name model.ObjectName, _, named bool) {
+		if named {
+			added = append(added, name)
+		} else {
+			removed = append(removed, name)
+		}
+	})
+	return added, removed
+}

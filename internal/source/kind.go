@@ -1,0 +1,95 @@
+//lint:file-ignore SA1019 many roles allow Endpoints, but not EndpointSlices
+
+package source
+
+import (
+	"reflect"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"minato/internal/model"
+	"minato/internal/source/gateway"
+)
+
+// Object is an API object: of its Go type if its kind is built in, and else an *unstructured.Unstructured.
+type Object interface {
+	runtime.Object
+	metav1.Object
+}
+
+// Kind is a kind of API objects. No two that minato reads have the same name.
+type Kind struct {
+	Group, Name, Resource string
+	Versions              []string // the best one first
+
+	empty Object // nil for a custom resource
+}
+
+// The built-in kinds. Package kube has a typed client for each, so that they arrive as protobuf.
+var (
+	ServiceKind       = builtIn(corev1.GroupName, "services", &corev1.Service{})
+	EndpointsKind     = builtIn(corev1.GroupName, "endpoints", &corev1.Endpoints{})
+	NodeKind          = builtIn(corev1.GroupName, "nodes", &corev1.Node{})
+	NamespaceKind     = builtIn(corev1.GroupName, "namespaces", &corev1.Namespace{})
+	PodKind           = builtIn(corev1.GroupName, "pods", &corev1.Pod{})
+	ConfigMapKind     = builtIn(corev1.GroupName, "configmaps", &corev1.ConfigMap{})
+	SecretKind        = builtIn(corev1.GroupName, "secrets", &corev1.Secret{})
+	SliceKind         = builtIn(discoveryv1.GroupName, "endpointslices", &discoveryv1.EndpointSlice{})
+	IngressKind       = builtIn(networkingv1.GroupName, "ingresses", &networkingv1.Ingress{})
+	IngressClassKind  = builtIn(networkingv1.GroupName, "ingressclasses", &networkingv1.IngressClass{})
+	NetworkPolicyKind = builtIn(networkingv1.GroupName, "networkpolicies", &networkingv1.NetworkPolicy{})
+	ServiceCIDRKind   = builtIn(networkingv1.GroupName, "servicecidrs", &networkingv1.ServiceCIDR{})
+	DeploymentKind    = builtIn(appsv1.GroupName, "deployments", &appsv1.Deployment{})
+	DaemonSetKind     = builtIn(appsv1.GroupName, "daemonsets", &appsv1.DaemonSet{})
+)
+
+func builtIn(group, resource string, empty Object) Kind {
+	return Kind{group, kindName(empty), resource, []string{"v1"}, empty}
+}
+
+// kindName returns the kind of an object. Typed clients leave that field empty, but the Go type has the same name.
+func kindName(o metav1.Object) string {
+	if u, ok := o.(*unstructured.Unstructured); ok {
+		return u.GetKind()
+	}
+	return reflect.Indirect(reflect.ValueOf(o)).Type().Name()
+}
+
+// Is reports whether k is one of some kinds.
+func (k Kind) Is(some ...Kind) bool {
+	return slices.ContainsFunc(some, func(other Kind) bool { return other.Name == k.Name })
+}
+
+// Custom reports whether the kind needs a CustomResourceDefinition, so that a cluster may lack it.
+func (k Kind) Custom() bool { return k.empty == nil }
+
+// Namespaced reports whether the objects are in namespaces.
+func (k Kind) Namespaced() bool {
+	return !k.Is(NodeKind, NamespaceKind, IngressClassKind, ServiceCIDRKind) && k.Name != model.KindGatewayClass
+}
+
+// ForGateways reports whether the kind belongs to the Gateway API, or is a policy that attaches to its objects.
+func (k Kind) ForGateways() bool {
+	return slices.ContainsFunc(gateway.AllKinds(), func(g gateway.Kind) bool { return g.Name == k.Name })
+}
+
+// In returns the resource of the kind in one version.
+func (k Kind) In(version string) schema.GroupVersionResource {
+	return schema.GroupVersionResource{Group: k.Group, Version: version, Resource: k.Resource}
+}
+
+// New returns an empty object.
+func (k Kind) New() Object {
+	if k.Custom() {
+		return &unstructured.Unstructured{}
+	}
+	return k.empty.DeepCopyObject().(Object)
+}

@@ -1,0 +1,134 @@
+//lint:file-ignore SA1019 many roles allow Endpoints, but not EndpointSlices
+
+package kube
+
+import (
+	"context"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+
+	"minato/internal/source"
+)
+
+// pageSize limits the memory that one response needs, in the API server too.
+const pageSize = 2000
+
+// Resource sends the requests for the objects of one query, whatever their Go type is.
+type Resource struct {
+	query source.Query
+	get   func(context.Context, string) (source.Object, error)
+	list  func(context.Context, metav1.ListOptions) (runtime.Object, error)
+	watch func(context.Context, metav1.ListOptions) (watch.Interface, error)
+}
+
+// ResourceOf returns the Resource of a kind in its first version. A built-in kind has a typed client.
+func ResourceOf(c kubernetes.Interface, k source.Kind, q source.Query) Resource {
+	switch k.New().(type) {
+	case *corev1.Service:
+		return typed(c.CoreV1().Services(q.Namespace), q)
+	case *corev1.Endpoints:
+		return typed(c.CoreV1().Endpoints(q.Namespace), q)
+	case *corev1.Node:
+		return typed(c.CoreV1().Nodes(), q)
+	case *corev1.Namespace:
+		return typed(c.CoreV1().Namespaces(), q)
+	case *corev1.Pod:
+		return typed(c.CoreV1().Pods(q.Namespace), q)
+	case *corev1.ConfigMap:
+		return typed(c.CoreV1().ConfigMaps(q.Namespace), q)
+	case *corev1.Secret:
+		return typed(c.CoreV1().Secrets(q.Namespace), q)
+	case *discoveryv1.EndpointSlice:
+		return typed(c.DiscoveryV1().EndpointSlices(q.Namespace), q)
+	case *networkingv1.Ingress:
+		return typed(c.NetworkingV1().Ingresses(q.Namespace), q)
+	case *networkingv1.IngressClass:
+		return typed(c.NetworkingV1().IngressClasses(), q)
+	case *networkingv1.NetworkPolicy:
+		return typed(c.NetworkingV1().NetworkPolicies(q.Namespace), q)
+	case *networkingv1.ServiceCIDR:
+		return typed(c.NetworkingV1().ServiceCIDRs(), q)
+	case *appsv1.Deployment:
+		return typed(c.AppsV1().Deployments(q.Namespace), q)
+	case *appsv1.DaemonSet:
+		return typed(c.AppsV1().DaemonSets(q.Namespace), q)
+	}
+	return typed(customClient{Custom(c).Resource(k.In(k.Versions[0])).Namespace(q.Namespace)}, q)
+}
+
+// typedClient has the methods that all typed clients share.
+type typedClient[O source.Object, L runtime.Object] interface {
+	Get(context.Context, string, metav1.GetOptions) (O, error)
+	List(context.Context, metav1.ListOptions) (L, error)
+	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
+}
+
+// customClient is a typedClient for custom resources.
+type customClient struct{ dynamic.ResourceInterface }
+
+func (c customClient) Get(ctx context.Context, name string, o metav1.GetOptions) (source.Object, error) {
+	return c.ResourceInterface.Get(ctx, name, o)
+}
+
+func typed[O source.Object, L runtime.Object](c typedClient[O, L], q source.Query) Resource {
+	return Resource{query: q, watch: c.Watch,
+		get: func(ctx context.Context, name string) (source.Object, error) {
+			return c.Get(ctx, name, metav1.GetOptions{})
+		},
+		list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return c.List(ctx, o) }}
+}
+
+// narrowed returns options with the selectors of a query.
+func narrowed(o metav1.ListOptions, q source.Query) metav1.ListOptions {
+	if o.LabelSelector, o.FieldSelector = q.Labels, q.Fields; q.Name != "" {
+		o.FieldSelector = strings.TrimPrefix(q.Fields+","+metav1.ObjectNameField+"="+fields.EscapeValue(q.Name), ",")
+	}
+	return o
+}
+
+// List returns one page of the objects.
+func (r Resource) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+	return r.list(ctx, narrowed(o, r.query))
+}
+
+// Watch starts a watch of the objects.
+func (r Resource) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+	return r.watch(ctx, narrowed(o, r.query))
+}
+
+// Each yields all objects, page by page, and returns the resource version of their list.
+func (r Resource) Each(ctx context.Context, yield func(source.Object)) (version string, err error) {
+	if r.query.One() {
+		o, err := r.get(ctx, r.query.Name)
+		if err == nil {
+			yield(o)
+		}
+		return "", err
+	}
+	for o := (metav1.ListOptions{Limit: pageSize}); ; {
+		page, err := r.List(ctx, o)
+		if err != nil {
+			return "", err
+		}
+		m, err := meta.ListAccessor(page)
+		if err != nil {
+			return "", err
+		}
+		// Each object is copied, so that one which is kept does not keep its whole page in memory.
+		err = meta.EachListItemWithAlloc(page, func(o runtime.Object) error { yield(o.(source.Object)); return nil })
+		if o.Continue = m.GetContinue(); err != nil || o.Continue == "" {
+			return m.GetResourceVersion(), err
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"minato/internal/model"
+)
+
+// Options say what Load reads, and with which settings.
+type Options struct {
+	Jobs          Jobs
+	Policy        Policy
+	LoadBalancing LoadBalancerDefaults
+	// NoSecrets omits all Secrets, and takes the passwords of BGP peers for granted.
+	NoSecrets bool
+	// Omit selects further Inputs that are not requested. It may be nil.
+	Omit func(Input) bool
+	// Amend may change the lists and the settings before they are joined for the first time. It may be nil.
+	Amend func(*Batch)
+}
+
+// maxRequests limits those at the same time, because the Secrets of all Ingresses are asked for at once.
+const maxRequests = 16
+
+// Load reads the Inputs of some jobs, then the objects that these name, until none is missing. Objects that cannot be
+// seen count as absent, or get the stand-in of their Input; the caller decides whether that is an error.
+func Load(ctx context.Context, r Reader, o Options) (s *model.Snapshot, unread []*Unread, err error) {
+	b, inputs := NewBuilder(), Inputs(o.Jobs, o.Policy, o.LoadBalancing)
+	b.Update(func(b *Batch) { b.Policy, b.LoadBalancing, b.AssumeBGPSecrets = o.Policy, o.LoadBalancing, o.NoSecrets })
+	for i, in := range inputs {
+		inputs[i].Omitted = in.Omitted || o.NoSecrets && in.Is(SecretKind) || o.Omit != nil && o.Omit(in)
+	}
+	asked := map[lookup]bool{}
+	for last, amend := b.Current(), o.Amend; ; amend = nil {
+		due := dueLookups(inputs, asked, last, b.Current())
+		if last = b.Current(); len(due) == 0 {
+			break
+		}
+		results := lookUp(ctx, r, due)
+		for _, result := range results {
+			if u, ok := errors.AsType[*Unread](result.err); ok {
+				unread = append(unread, u)
+			} else if result.err != nil {
+				return nil, nil, result.query().Failed(result.input.Kind, result.err)
+			}
+		}
+		b.Update(func(b *Batch) {
+			for _, result := range results {
+				result.input.Answer(b, result.name, result.found, result.err)
+			}
+			if amend != nil {
+				amend(b)
+			}
+		})
+	}
+	if o.Policy.AdoptAll { // such a reader has no settings that name the Service
+		agents := FindAgentService(b.Current())
+		b.Update(func(b *Batch) { b.Policy.AgentService = agents })
+	}
+	return b.Current(), unread, nil
+}
+
+// lookup is one request to a Reader.
+type lookup struct {
+	input *Input
+	name  model.ObjectName // zero: the whole list
+}
+
+func (l lookup) query() Query { return cmp.Or(Named(l.name), l.input.Query) }
+
+// dueLookups returns those that are needed by now and were not asked before, and adds them to asked.
+func dueLookups(inputs []Input, asked map[lookup]bool, last, next *model.Snapshot) (due []lookup) {
+	for i, in := range inputs {
+		names := []model.ObjectName{{}}
+		switch {
+		case in.Omitted:
+		case in.Names != nil:
+			names, _ = in.Names(last, next)
+			names = append(names, in.Always...)
+		case in.Needed != nil:
+			select {
+			case <-in.Needed:
+			default:
+				continue
+			}
+		}
+		for _, name := range names {
+			if l := (lookup{&inputs[i], name}); !asked[l] {
+				asked[l], due = true, append(due, l)
+			}
+		}
+	}
+	return due
+}
+
+// result is the answer to a lookup. Objects are converted on arrival, so a large list is never in memory as a whole.
+type result struct {
+	lookup
+	found []Converted
+	err   error
+}
+
+func lookUp(ctx context.Context, r Reader, all []lookup) []result {
+	results, turns := make([]result, len(all)), make(chan struct{}, maxRequests)
+	var running sync.WaitGroup
+	var failed atomic.Bool // then no other result is used
+	for i, l := range all {
+		to := &results[i]
+		if to.lookup = l; l.input.Omitted || failed.Load() {
+			continue
+		}
+		turns <- struct{}{}
+		running.Go(func() {
+			to.err = r.Each(ctx, l.input.Kind, l.query(), func(o Object) { to.found = append(to.found, l.input.Convert(o)) })
+			if to.err != nil && !IsUnread(to.err) {
+				failed.Store(true)
+			}
+			<-turns
+		})
+	}
+	running.Wait()
+	return results
+}
