@@ -95,10 +95,20 @@ func TestAWrongWordEndsWith2AndSaysWhatWasMeant(t *testing.T) {
 }
 
 func TestAVerbThatOnlyHasVerbsListsThem(t *testing.T) {
-	for _, line := range []string{"", "node", "image"} {
+	for line, want := range map[string]string{
+		"": "Run a cluster on this machine:\n  backup ", "node": "Available Commands:", "image": "Available Commands:",
+	} {
 		out, err := execute(strings.Fields(line)...)
-		if err != nil || !strings.Contains(out, "Available Commands:") {
+		if err != nil || !strings.Contains(out, want) {
 			t.Errorf("minato %s: %v, %q", line, err, out)
+		}
+	}
+}
+
+func TestEveryCommandHasAGroupInTheHelp(t *testing.T) {
+	for _, c := range newRoot().Commands() {
+		if c.GroupID == "" && c.Name() != "completion" && c.Name() != "version" {
+			t.Errorf("%s has no group; add it to client.groupCommands", c.Name())
 		}
 	}
 }

@@ -76,6 +76,7 @@ func NewRoot(o *Options, own ...*cobra.Command) *cobra.Command {
 	root.AddCommand(statusCommand(o), showCommand(o), diffCommand(o), explainCommand(o), flowsCommand(o),
 		migrateCommand(o), verifyCommand(o), dashboardCommand(o), completionCommand(), versionCommand())
 	root.SetHelpCommand(helpCommand())
+	groupCommands(root)
 	usageErrors(root)
 	o.adviseToStart(root)
 	o.completeNames(root)

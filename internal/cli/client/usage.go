@@ -112,3 +112,22 @@ func helpCommand() *cobra.Command {
 		},
 	}
 }
+
+// groupCommands orders the help by task. A group is added with its first command, because kubectl-minato lacks some.
+func groupCommands(root *cobra.Command) {
+	for _, group := range []struct{ title, commands string }{
+		{"Run a cluster on this machine:", "up down delete backup restore node"},
+		{"Use that cluster:", "kubectl image service tutorial"},
+		{"Check or move any cluster:", "explain dashboard verify migrate"},
+		{"Inspect minato, on this machine or on a cluster:", "status doctor show diff flows"},
+	} {
+		for _, c := range root.Commands() {
+			if !slices.Contains(strings.Fields(group.commands), c.Name()) {
+				continue
+			}
+			if c.GroupID = group.title; !root.ContainsGroup(c.GroupID) {
+				root.AddGroup(&cobra.Group{ID: c.GroupID, Title: group.title})
+			}
+		}
+	}
+}
