@@ -14,71 +14,15 @@ CRDS := internal/cluster/gatewayapi/bundle/data/crds.json.gz
 NAME ?= minato
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
-.PHONY: help up down clean setup build check test test-unit test-netns test-cluster test-walkthrough test-walkthrough-dual test-walkthrough-ipv6 lint cross test-arm64 test-upgrade test-installs bench fuzz images oracle stress agent bench-compare oracle-dns oracle-http2 stress-instance stress-ingress image release
+.PHONY: help
 help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-22s %s\n", $$1, $$2}'
+	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z0-9-]+:.*## / {printf "  make %-22s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ Run a cluster
+.PHONY: setup up down clean install uninstall
 
 setup: ## install what a fresh Debian or Ubuntu lacks (Go, containerd, runc)
 	@scripts/setup
-
-build: $(BIN) ## build bin/minato
-
-$(CNI): $(wildcard cmd/minato-cni/*.go internal/cluster/cni/plugin/*.go) go.mod
-	$(BUILD_CNI)
-
-$(CRDS): $(wildcard internal/cluster/gatewayapi/bundle/*.go internal/cluster/gatewayapi/bundle/pack/*.go) go.mod
-	@GOOS= GOARCH= go run ./internal/cluster/gatewayapi/bundle/pack $@
-
-.PHONY: crds
-crds: $(CRDS) ## pack the CRDs of the Gateway API, so that a plain `go build` embeds them too
-
-.PHONY: $(BIN)
-$(BIN): $(CRDS)
-	@$(BUILD_CNI)
-	@scripts/build -ldflags '$(LDFLAGS)' -o $@ ./cmd/minato
-
-agent: ## build bin/minato-agent, for a node of an existing cluster
-	go build -ldflags '$(LDFLAGS)' -o bin/minato-agent ./cmd/minato-agent
-
-.PHONY: client
-# The client waits for the API most of the time, so it does without padding, and without inlining in our code. That saves 2 MB.
-client: ## build bin/kubectl-minato, with the commands that only need an API; also on macOS
-	go build -gcflags 'minato/...=-l -dwarf=false' -ldflags '$(LDFLAGS) -funcalign=4' -o bin/kubectl-minato ./cmd/kubectl-minato
-
-IMAGE ?= localhost/minato-agent:latest
-image: ## write the container image of minato-agent to bin/minato-agent.tar; PUSH=1 also sends it to its registry (IMAGE=name:tag)
-	for arch in amd64 arm64; do \
-		GOOS=linux GOARCH=$$arch go build -trimpath -ldflags '$(LDFLAGS)' -o bin/linux-$$arch/minato-agent ./cmd/minato-agent || exit; \
-	done
-	go run ./deploy/image $(if $(PUSH),-push) $(IMAGE) bin/minato-agent.tar \
-		amd64=bin/linux-amd64/minato-agent arm64=bin/linux-arm64/minato-agent
-
-.PHONY: manifests
-manifests: ## write the plain manifests in deploy from the Helm chart
-	cd test/chart && go test -count=1 -run ThoseOfTheChart . -update
-
-RELEASE_URL ?= https://example.com/minato/$(VERSION)
-release: image ## write programs, packages, image, chart, manifests, SBOMs and checksums to bin/release (RELEASE_URL)
-	scripts/release '$(VERSION)' '$(IMAGE)' '$(RELEASE_URL)'
-
-PREFIX ?= /usr/local
-.PHONY: install uninstall test-packages
-# `sudo make install` takes the program that the user has built, because root has neither the user's Go nor its caches.
-install: $(if $(and $(SUDO_USER),$(wildcard $(BIN))),,build) ## install minato, its links for kubectl and a systemd unit (PREFIX=/usr/local, DESTDIR)
-	@scripts/install add '$(PREFIX)' '$(DESTDIR)'
-
-uninstall: ## remove what `make install` has installed; clusters and their state stay
-	@scripts/install remove '$(PREFIX)' '$(DESTDIR)'
-
-test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb, a clone and krew in namespaces, and run the README; RELEASE=bin/release
-	@scripts/test-packages $(RELEASE)
-
-.PHONY: test-vm
-test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, HOLD=1
-	@scripts/setup vm
-	$(if $(RUN),,go run ./test/vm/prepare -all)
-	MINATO_RELEASE=$(abspath $(or $(RELEASE),bin/release)) go test -vet=off -count=1 -v -timeout 0 -run '$(RUN)' ./test/vm \
-		$(if $(HOLD),-args -hold)
 
 up: setup ## build and start a cluster in the background, wait until it is ready
 	@$(MAKE) --no-print-directory build
@@ -91,6 +35,57 @@ down: ## stop the cluster; its state stays
 clean: ## stop the cluster and remove every trace of it and of the build
 	@[ ! -x $(BIN) ] || $(SUDO) $(BIN) delete --name $(NAME)
 	rm -rf bin $(CNI) $(CRDS)
+
+PREFIX ?= /usr/local
+# `sudo make install` takes the program that the user has built, because root has neither the user's Go nor its caches.
+install: $(if $(and $(SUDO_USER),$(wildcard $(BIN))),,build) ## install minato, its links for kubectl and a systemd unit (PREFIX=/usr/local, DESTDIR)
+	@scripts/install add '$(PREFIX)' '$(DESTDIR)'
+
+uninstall: ## remove what `make install` has installed; clusters and their state stay
+	@scripts/install remove '$(PREFIX)' '$(DESTDIR)'
+
+##@ Build
+.PHONY: build crds agent client image manifests release
+
+build: $(BIN) ## build bin/minato
+
+$(CNI): $(wildcard cmd/minato-cni/*.go internal/cluster/cni/plugin/*.go) go.mod
+	$(BUILD_CNI)
+
+$(CRDS): $(wildcard internal/cluster/gatewayapi/bundle/*.go internal/cluster/gatewayapi/bundle/pack/*.go) go.mod
+	@GOOS= GOARCH= go run ./internal/cluster/gatewayapi/bundle/pack $@
+
+crds: $(CRDS) ## pack the CRDs of the Gateway API, so that a plain `go build` embeds them too
+
+.PHONY: $(BIN)
+$(BIN): $(CRDS)
+	@$(BUILD_CNI)
+	@scripts/build -ldflags '$(LDFLAGS)' -o $@ ./cmd/minato
+
+agent: ## build bin/minato-agent, for a node of an existing cluster
+	go build -ldflags '$(LDFLAGS)' -o bin/minato-agent ./cmd/minato-agent
+
+# The client waits for the API most of the time, so it does without padding, and without inlining in our code. That saves 2 MB.
+client: ## build bin/kubectl-minato, with the commands that only need an API; also on macOS
+	go build -gcflags 'minato/...=-l -dwarf=false' -ldflags '$(LDFLAGS) -funcalign=4' -o bin/kubectl-minato ./cmd/kubectl-minato
+
+IMAGE ?= localhost/minato-agent:latest
+image: ## write the container image of minato-agent to bin/minato-agent.tar; PUSH=1 also sends it to its registry (IMAGE=name:tag)
+	for arch in amd64 arm64; do \
+		GOOS=linux GOARCH=$$arch go build -trimpath -ldflags '$(LDFLAGS)' -o bin/linux-$$arch/minato-agent ./cmd/minato-agent || exit; \
+	done
+	go run ./deploy/image $(if $(PUSH),-push) $(IMAGE) bin/minato-agent.tar \
+		amd64=bin/linux-amd64/minato-agent arm64=bin/linux-arm64/minato-agent
+
+manifests: ## write the plain manifests in deploy from the Helm chart
+	cd test/chart && go test -count=1 -run ThoseOfTheChart . -update
+
+RELEASE_URL ?= https://example.com/minato/$(VERSION)
+release: image ## write programs, packages, image, chart, manifests, SBOMs and checksums to bin/release (RELEASE_URL)
+	scripts/release '$(VERSION)' '$(IMAGE)' '$(RELEASE_URL)'
+
+##@ Test
+.PHONY: check lint test test-netns test-walkthrough test-walkthrough-dual test-walkthrough-ipv6 images
 
 check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 minutes warm)
 	go vet ./...
@@ -110,36 +105,66 @@ test-netns: ## the real-kernel tests, in network namespaces of their own
 test-walkthrough: build ## the articles, step by step, on real containers
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -parallel 3 -timeout 50m ./test/walkthrough/...
 
-oracle: ## kube-proxy's own tests against minato's plan, rules and packets, and kube-proxy itself as control (4 minutes)
-	cd test/oracle && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -timeout 20m ./...
+test-walkthrough-dual: build ## the articles again, in instances of both IP families
+	MINATO_IP_FAMILY=dual MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 60m ./test/walkthrough/...
+
+test-walkthrough-ipv6: build ## the articles again, in instances without IPv4; what needs it is skipped and says why
+	MINATO_IP_FAMILY=ipv6 MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 60m ./test/walkthrough/...
+
+images: ## make the test images from Debian packages
+	go run ./test/images
+
+##@ Test on other systems and releases
+.PHONY: test-cluster test-vm test-packages test-installs test-upgrade cross test-arm64
 
 test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v \
 		-timeout $(if $(HOLD),0,3h) -run '$(RUN)' . $(if $(HOLD),-args -hold)
 
+test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, HOLD=1
+	@scripts/setup vm
+	$(if $(RUN),,go run ./test/vm/prepare -all)
+	MINATO_RELEASE=$(abspath $(or $(RELEASE),bin/release)) go test -vet=off -count=1 -v -timeout 0 -run '$(RUN)' ./test/vm \
+		$(if $(HOLD),-args -hold)
+
+test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb, a clone and krew in namespaces, and run the README; RELEASE=bin/release
+	@scripts/test-packages $(RELEASE)
+
 test-installs: build ## build MetalLB and other systems from source, install them on `minato up` and use them (20 minutes)
 	cd test/installs && GOTOOLCHAIN=auto GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
 		go test -count=1 -v -timeout 60m .
 
-.PHONY: conformance
+test-upgrade: build ## move a cluster from an earlier release to this one and back; FROM=COMMIT, else the last tag or commit
+	@scripts/test-upgrade $(FROM)
+
+cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without optimization, which takes half the time
+	GOARCH=arm64 go build -gcflags 'all=-N -l -dwarf=false' -ldflags '-s -w' -o /dev/null ./cmd/...
+
+test-arm64: ## run the tests of all message encodings as linux/arm64 programs; needs qemu-user-static
+	@scripts/test-arm64
+
+##@ Compare with upstream
+.PHONY: conformance conformance-gateway oracle oracle-dns oracle-ingress oracle-http2
+
 conformance: build ## run upstream's conformance specs and write docs/conformance.md (hours); TARGET=up or agent, FOCUS=regex
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)'
 	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/conformance.md)
 
-.PHONY: conformance-gateway
 conformance-gateway: build ## run the Gateway API's suite and write docs/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestGatewayConformance/$(or $(TARGET),up)' . -args -gateway-report $(CURDIR)/docs/conformance-gateway.yaml \
 		-gateway-version '$(VERSION)' -focus '$(or $(RUN),$(FOCUS))' -gateway-flags '$(FLAGS)' $(if $(HOLD),-hold)
 
+oracle: ## kube-proxy's own tests against minato's plan, rules and packets, and kube-proxy itself as control (4 minutes)
+	cd test/oracle && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -timeout 20m ./...
+
 oracle-dns: ## compare DNS with CoreDNS 1.15.0, answer by answer (a module of its own; builds CoreDNS)
 	cd test/oracle/dns && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -timeout 20m ./...
 
-.PHONY: oracle-ingress
 oracle-ingress: ## as root: compare Ingresses of a class that was taken over with Debian's nginx, request by request; RUN=regex
 	@scripts/setup test
 	go test -count=1 -run '$(RUN)' ./test/nginxoracle
@@ -147,20 +172,14 @@ oracle-ingress: ## as root: compare Ingresses of a class that was taken over wit
 oracle-http2: ## run h2spec, the conformance tests for HTTP/2, against the Ingress proxy (a module of its own)
 	cd test/oracle/h2spec && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 ./...
 
+##@ Stress and measure
+.PHONY: fuzz stress stress-ingress stress-instance bench bench-compare
+
 fuzz: ## fuzz every reader of foreign bytes, 5 minutes each (FUZZTIME=5m)
 	scripts/fuzz
 
 stress: ## random changes, kills and errors for DURATION (10m); SEED=n does one again
 	go test -count=1 -v -timeout 0 ./test/stress -args -duration $(or $(DURATION),10m) $(if $(SEED),-seed $(SEED))
-
-test-upgrade: build ## move a cluster from an earlier release to this one and back; FROM=COMMIT, else the last tag or commit
-	@scripts/test-upgrade $(FROM)
-
-test-walkthrough-dual: build ## the articles again, in instances of both IP families
-	MINATO_IP_FAMILY=dual MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 60m ./test/walkthrough/...
-
-test-walkthrough-ipv6: build ## the articles again, in instances without IPv4; what needs it is skipped and says why
-	MINATO_IP_FAMILY=ipv6 MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 60m ./test/walkthrough/...
 
 stress-ingress: ## use Ingresses for DURATION (30s) while endpoints, pods, certificates and routes change
 	go test -count=1 -v -timeout 0 ./test/agent -run EverythingChanges -args -changing $(or $(DURATION),30s)
@@ -168,15 +187,6 @@ stress-ingress: ## use Ingresses for DURATION (30s) while endpoints, pods, certi
 stress-instance: build ## kill minato and containerd 20 times each, 50 times up and down, 50 suspends, 150 pods, 100 power cuts, 200 changes of the host, a flood of the proxy (two hours)
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 3h -v ./test/stress/instance -kills 20 -starts 50 -suspends 50 -pods 150 \
 		-cuts 100 -changes 100
-
-images: ## make the test images from Debian packages
-	go run ./test/images
-
-cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without optimization, which takes half the time
-	GOARCH=arm64 go build -gcflags 'all=-N -l -dwarf=false' -ldflags '-s -w' -o /dev/null ./cmd/...
-
-test-arm64: ## run the tests of all message encodings as linux/arm64 programs; needs qemu-user-static
-	@scripts/test-arm64
 
 bench: ## measure, and print the rows of bench/RESULTS.md
 	bench/run
