@@ -147,16 +147,16 @@ test-arm64: ## run the tests of all message encodings as linux/arm64 programs; n
 ##@ Compare with upstream
 .PHONY: conformance conformance-gateway oracle oracle-dns oracle-ingress oracle-http2
 
-conformance: build ## run upstream's conformance specs and write docs/conformance.md (hours); TARGET=up or agent, FOCUS=regex
+conformance: build ## run upstream's conformance specs and write docs/reference/conformance.md (hours); TARGET=up or agent, FOCUS=regex
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)'
-	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/conformance.md)
+	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/reference/conformance.md)
 
-conformance-gateway: build ## run the Gateway API's suite and write docs/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
+conformance-gateway: build ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
-		-run 'TestGatewayConformance/$(or $(TARGET),up)' . -args -gateway-report $(CURDIR)/docs/conformance-gateway.yaml \
+		-run 'TestGatewayConformance/$(or $(TARGET),up)' . -args -gateway-report $(CURDIR)/docs/reference/conformance-gateway.yaml \
 		-gateway-version '$(VERSION)' -focus '$(or $(RUN),$(FOCUS))' -gateway-flags '$(FLAGS)' $(if $(HOLD),-hold)
 
 oracle: ## kube-proxy's own tests against minato's plan, rules and packets, and kube-proxy itself as control (4 minutes)

@@ -1,4 +1,4 @@
-# The Service layer on every node of a cluster: kubectl apply -k deploy. See docs/install.md.
+# The Service layer on every node of a cluster: kubectl apply -k deploy. See docs/start/without-helm.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-// Command minato-agent runs the Service layer on a node of an existing cluster. See docs/agent.md.
+// Command minato-agent runs the Service layer on a node of an existing cluster. See docs/reference/agent.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-# Each `config` holds flags of minato-agent, such as `metrics-address: 0.0.0.0`. docs/agent.md lists them.
+# Each `config` holds flags of minato-agent, such as `metrics-address: 0.0.0.0`. docs/reference/agent.md lists them.
 
 image:
   repository: localhost/minato-agent # the name that `make image` gives it

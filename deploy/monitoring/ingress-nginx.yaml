@@ -1,5 +1,5 @@
 # For classes that were taken over with the flag --enable-metrics: scrapes the metrics nginx_ingress_controller_*
-# with the labels that the ServiceMonitor of ingress-nginx gave them. See docs/ingress/monitoring.md.
+# with the labels that the ServiceMonitor of ingress-nginx gave them. See docs/reference/ingress/monitoring.md.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

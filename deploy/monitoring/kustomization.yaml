@@ -1,5 +1,5 @@
 # Metrics of all agents for the Prometheus Operator, and a dashboard: kubectl apply -k deploy/monitoring. See
-# docs/install.md.
+# docs/operate/monitoring.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kube-system

@@ -1,5 +1,5 @@
 # An Ingress cannot get further hosts after its creation. So nobody can take the host of another namespace with an
-# Ingress that is older: see "Shared clusters" in docs/ingress.md.
+# Ingress that is older: see "Shared clusters" in docs/reference/ingress.md.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

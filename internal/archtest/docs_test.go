@@ -1,6 +1,7 @@
 package archtest
 
 import (
+	"go/ast"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -8,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
 )
 
 // page is one Markdown file.
@@ -103,14 +106,14 @@ var (
 	described = regexp.MustCompile(`(?m)^### minato ([a-z]+)(?: ([a-z][a-z-]*)(?: |$))?`)
 )
 
-// Whether docs/cli.md has all verbs, and only those, is tested beside the verbs.
+// Whether docs/reference/cli.md has all verbs, and only those, is tested beside the verbs.
 func TestPagesNameOnlyVerbsThatExist(t *testing.T) {
 	verbs := map[string][]string{"help": nil}
-	for _, m := range described.FindAllStringSubmatch(pageAt(t, "docs/cli.md").text, -1) {
+	for _, m := range described.FindAllStringSubmatch(pageAt(t, "docs/reference/cli.md").text, -1) {
 		verbs[m[1]] = append(verbs[m[1]], m[2])
 	}
 	if len(verbs) < 10 {
-		t.Fatalf("docs/cli.md has only %d verbs: the pattern is broken", len(verbs))
+		t.Fatalf("docs/reference/cli.md has only %d verbs: the pattern is broken", len(verbs))
 	}
 	named := 0
 	for _, p := range pages(t) {
@@ -196,36 +199,84 @@ func TestTestsThatPagesNameExist(t *testing.T) {
 	}
 }
 
-// guides are the pages of docs/ that describe no component.
-var guides = regexp.MustCompile(`^docs/(README|home|home-k3s|install|operate|development|systems|conformance|` +
-	`certificates|manifests|networkpolicies|verify|migrate|housekeeping|troubleshooting|kernels)\.`)
-
-// headings are those of every component page, in this order.
-var headings = []string{"Name", "Description", "Plan", "Applier", "Settings", "Examples", "Limits"}
-
-var section = regexp.MustCompile(`(?m)^## (.+)$`)
-
-func TestComponentPagesHaveTheFixedHeadings(t *testing.T) {
+// The README links to the index, so every page is at most two links away. The other pages directly in docs only point
+// to new places, for the messages that name them.
+func TestIndexNamesEveryPage(t *testing.T) {
+	if !strings.Contains(pageAt(t, "README.md").text, "(docs/README.md)") {
+		t.Error("README.md does not link to docs/README.md")
+	}
+	index := pageAt(t, "docs/README.md")
 	for _, p := range pages(t) {
-		if filepath.Dir(p.file) != "docs" || guides.MatchString(p.file) {
-			continue
-		}
-		var have []string
-		for _, m := range section.FindAllStringSubmatch(p.prose(), -1) {
-			have = append(have, m[1])
-		}
-		if !slices.Equal(have, headings) {
-			t.Errorf("%s has the headings %q, want %q", p.file, have, headings)
+		rel, below := strings.CutPrefix(p.file, "docs/")
+		moved := strings.HasPrefix(p.text, "# This page has moved\n")
+		if below && p != index && !moved && !strings.Contains(index.text, "("+rel+")") {
+			t.Errorf("docs/README.md does not link to %s", rel)
 		}
 	}
 }
 
-func TestIndexNamesEveryPage(t *testing.T) {
-	index := pageAt(t, "docs/README.md")
+func TestPagesForUsersAreShort(t *testing.T) {
+	sum := 0
 	for _, p := range pages(t) {
-		rel, below := strings.CutPrefix(p.file, "docs/")
-		if below && rel != "README.md" && !strings.Contains(index.text, "("+rel+")") {
-			t.Errorf("docs/README.md does not link to %s", rel)
+		if !within(p.file, "docs") || within(p.file, "docs/reference", "docs/design") {
+			continue
 		}
+		words := len(strings.Fields(strings.ReplaceAll(p.text, "|", "")))
+		if sum += words; words > 1300 {
+			t.Errorf("%s has %d words, want about 1,200 at most; move rare cases to docs/reference", p.file, words)
+		}
+	}
+	if sum > 40000 {
+		t.Errorf("the pages for users have %d words, want at most 40,000", sum)
+	}
+}
+
+// literals returns the string literals of the product's code.
+func literals(t *testing.T) (all []string) {
+	t.Helper()
+	for _, s := range sources(t) {
+		ast.Inspect(s.ast, func(n ast.Node) bool {
+			if literal, ok := n.(*ast.BasicLit); ok {
+				all = append(all, text(literal))
+			}
+			return within(s.pkg, "internal")
+		})
+	}
+	return all
+}
+
+var pageNamed = regexp.MustCompile(`(?:"([^"\n]+)" in )?\b(docs/[\w/.-]+\.md)`)
+
+func TestMessagesNamePagesAndSectionsThatExist(t *testing.T) {
+	named := pageNamed.FindAllStringSubmatch(strings.Join(literals(t), "\n"), -1)
+	for _, m := range named {
+		page, err := os.ReadFile("../../" + m[2])
+		if err != nil || !strings.Contains(string(page), m[1]) {
+			t.Errorf("a message names %s, which is not there", m[0])
+		}
+	}
+	if len(named) < 5 {
+		t.Errorf("found only %d messages: the pattern is broken", len(named))
+	}
+}
+
+var metricNamed = regexp.MustCompile(`\b(?:minato|kubeproxy|coredns)_[a-z_]*[a-z]\b`)
+
+// Some names are put together at run time. They come from test/promises, which other tests compare with the collectors.
+func TestTheReferenceHasExactlyTheMetrics(t *testing.T) {
+	code := literals(t)
+	for _, list := range []string{"metrics", "metrics-described"} {
+		promised, err := os.ReadFile("../../test/promises/" + list + ".txt")
+		if err != nil {
+			t.Fatal(err)
+		}
+		code = append(code, string(promised))
+	}
+	names := func(s string) []string {
+		return slices.Compact(slices.Sorted(slices.Values(metricNamed.FindAllString(s, -1))))
+	}
+	page := pageAt(t, "docs/reference/metrics.md")
+	if diff := cmp.Diff(names(page.text), names(strings.Join(code, "\n"))); diff != "" {
+		t.Errorf("%s differs from the code (-page +code):\n%s", page.file, diff)
 	}
 }

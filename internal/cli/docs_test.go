@@ -15,11 +15,11 @@ import (
 	"minato/internal/inspect/explain"
 )
 
-var update = flag.Bool("update", false, "write the commands into docs/cli.md anew")
+var update = flag.Bool("update", false, "write the commands into docs/reference/cli.md anew")
 
-// The test generates the part of docs/cli.md between these lines from the commands.
+// The test generates the part of docs/reference/cli.md between these lines from the commands.
 const (
-	cliPage   = "../../docs/cli.md"
+	cliPage   = "../../docs/reference/cli.md"
 	verbsFrom = "<!-- verbs: go test ./internal/cli -run Page -update -->\n"
 	verbsTo   = "<!-- end of verbs -->\n"
 )

@@ -12,14 +12,14 @@ import (
 
 // The example in the documentation is what `minato show routes` prints.
 func TestDocumentedExample(t *testing.T) {
-	b, err := os.ReadFile("../../docs/ingress.md")
+	b, err := os.ReadFile("../../docs/guides/ingress.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rest, _ := strings.Cut(string(b), "```\nhost ")
 	example, _, ok := strings.Cut(rest, "```\n")
 	if !ok {
-		t.Fatal("docs/ingress.md has no example")
+		t.Fatal("docs/guides/ingress.md has no example")
 	}
 	i := newIngress(t, "site", "shop.example.com Prefix / shop", "shop.example.com Prefix /blog blog",
 		"tls shop.example.com")
@@ -35,6 +35,6 @@ func TestDocumentedExample(t *testing.T) {
 	}
 	p := New(model.Empty().With(func(e *model.Edit) { e.SetIngress(i); e.SetService(shop) }))
 	if got, want := text(p), "host "+example; got != want {
-		t.Errorf("docs/ingress.md shows\n%s\nand the plan prints\n%s", want, got)
+		t.Errorf("docs/guides/ingress.md shows\n%s\nand the plan prints\n%s", want, got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestTheRoutersOfTheManual(t *testing.T) {
-	page, err := os.ReadFile("../../docs/bgp.md")
+	page, err := os.ReadFile("../../docs/guides/bgp.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestFiveCommands follows docs/install.md while clients use the Services and DNS. Before the way back, each workload
-// crashes in turn on one node.
+// TestFiveCommands follows docs/start/install.md while clients use the Services and DNS. Before the way back, each
+// workload crashes in turn on one node.
 func TestFiveCommands(t *testing.T) {
 	layout := Default
 	layout.Compact, layout.Addons = true, true
@@ -104,7 +104,7 @@ func (c *Cluster) asAdmin(t *testing.T, program string, args ...string) {
 	t.Logf("%s %s took %s:\n%s", start.Format(time.TimeOnly), args, time.Since(start).Round(time.Second), out)
 }
 
-// installChart is the second command of docs/install.md.
+// installChart is the second command of docs/start/install.md.
 func (c *Cluster) installChart(t *testing.T, flags ...string) {
 	t.Helper()
 	c.helm(t, append([]string{"install", "minato", "../../deploy/chart", "--namespace=minato-system",

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// TestDayTwo installs the chart, and runs the commands of docs/operate.md through the API server, the kubelets and
-// containerd. At the end, one node gets the agent of a release.
+// TestDayTwo installs the chart, and runs the commands of docs/operate/status.md through the API server, the kubelets
+// and containerd. At the end, one node gets the agent of a release.
 func TestDayTwo(t *testing.T) {
 	layout := Default
 	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:2], true, true
@@ -71,7 +71,8 @@ func TestDayTwo(t *testing.T) {
 	c.Kubectl(t, "create", "clusterrolebinding", "user", "--clusterrole=view", "--user="+user.user)
 	user.expect("status", 0, "Ready, but not asked", "lacks the right `create pods/exec` in namespace minato-system")
 	user.expect("explain web:80", 0, "lacks the right `create pods/exec`")
-	_, grants, _ := strings.Cut(readFile(t, "../../docs/operate.md"), "\n    kubectl -n minato-system create role ")
+	_, grants, _ := strings.Cut(readFile(t, "../../docs/operate/status.md"),
+		"\n    kubectl -n minato-system create role ")
 	grants, _, _ = strings.Cut("kubectl -n minato-system create role "+grants, "\n\n")
 	for line := range strings.Lines(strings.ReplaceAll(grants, "USER", user.user)) {
 		c.Kubectl(t, strings.Fields(line)[1:]...)

@@ -15,8 +15,8 @@ import (
 	"minato/test/load"
 )
 
-// TestDNS moves the DNS Service to the agents and back, with the commands of docs/dns.md. Two nodes have an agent, and
-// the third one has kube-proxy alone.
+// TestDNS moves the DNS Service to the agents and back, with the commands of docs/migrate/coredns.md. Two nodes have an
+// agent, and the third one has kube-proxy alone.
 func TestDNS(t *testing.T) {
 	c := New(t, "centos:7")
 	toMinato, toCoreDNS := documentedPatches(t)
@@ -106,8 +106,8 @@ func (c *Cluster) expectNoLostQuestion(t *testing.T, f func()) {
 	c.ask(t, false, f)
 }
 
-// expectNoLostName does the same, but like resolvers it asks again when there is no answer. One that is on its way while
-// its server leaves the DNS Service can be lost: see package conntrack.
+// expectNoLostName does the same, but like resolvers it asks again when there is no answer. One that is on its way
+// while its server leaves the DNS Service can be lost: see package conntrack.
 func (c *Cluster) expectNoLostName(t *testing.T, f func()) {
 	t.Helper()
 	c.ask(t, true, f)
@@ -139,14 +139,14 @@ func (c *Cluster) ask(t *testing.T, again bool, f func()) {
 // documentedPatches returns the commands that make the agents the endpoints of the DNS Service, and CoreDNS again.
 func documentedPatches(t *testing.T) (toMinato, toCoreDNS string) {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/dns.md")
+	text, err := os.ReadFile("../../docs/migrate/coredns.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	patch := regexp.MustCompile("(?s)```\n(kubectl [^`]* patch service kube-dns .*?)```")
 	found := patch.FindAllStringSubmatch(string(text), -1)
 	if len(found) != 2 {
-		t.Fatalf("docs/dns.md has %d patches of the DNS Service, want 2", len(found))
+		t.Fatalf("docs/migrate/coredns.md has %d patches of the DNS Service, want 2", len(found))
 	}
 	return found[0][1], found[1][1]
 }

@@ -16,6 +16,6 @@
 // TestTable compares minato with kube-proxy and CoreDNS. In most other tests, clients use the Services all the time
 // while the test changes something, and no connection may fail; see clients_test.go.
 //
-// docs/development.md says how to run the tests, and where the programs come from. The package has a module of its own,
-// so that minato itself does not depend on all this.
+// docs/design/tests.md says how to run the tests, and where the programs come from. The package has a module of its
+// own, so that minato itself does not depend on all this.
 package cluster

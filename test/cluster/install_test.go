@@ -48,7 +48,8 @@ func (c *Cluster) waitForAgents(t *testing.T) {
 	c.Kubectl(t, "rollout", "status", "--namespace=kube-system", "daemonset/minato-agent", "--timeout=5m")
 }
 
-// The steps of docs/install.md, in another order: the first agents find no kube-proxy that could lead them to the API.
+// The steps of docs/start/without-helm.md, in another order: the first agents find no kube-proxy that could lead them
+// to the API.
 func TestInstallation(t *testing.T) {
 	c := New(t, "nginx:1.12")
 	c.testComponents(t)

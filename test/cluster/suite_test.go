@@ -73,7 +73,7 @@ func TestConformance(t *testing.T) {
 			n.Run(t, "ctr", "--namespace=k8s.io", "images", "import", images)
 		}
 		c.pushAgent(t)
-		c.installChart(t, "--set=dns.serve=true,dns.clusterIP="+c.layout.dns()) // "A new cluster" in docs/install.md
+		c.installChart(t, "--set=dns.serve=true,dns.clusterIP="+c.layout.dns()) // see docs/start/install.md
 		c.awaitPods(t, time.Time{})
 		c.expectKubeDNS(t)
 		runSuite(t, bin, c.Outside.NS, c.Kubeconfig("admin"), `\[sig-network\].*\[Conformance\]`)

@@ -52,7 +52,7 @@ type table struct {
 	more    []func(*testing.T) []verify.Result
 	// byChance selects the probes that are left out, because not even kube-proxy gives the same result twice.
 	byChance func(verify.Result) bool
-	// documented selects the differences that docs/dataplane.md lists as limits.
+	// documented selects the differences that docs/migrate/kube-proxy.md lists.
 	documented func(verify.Difference) bool
 }
 
@@ -154,7 +154,7 @@ func (tb *table) compare(t *testing.T, round string) {
 // ingressAddr is one for which node2 comes first, so that it fails if node2 is chosen and cannot announce it.
 func (tb *table) ingressAddr() string { return within(tb.pool, 0, 201) }
 
-// install installs minato as docs/install.md says, and adds an address pool and an Ingress.
+// install installs minato as docs/start/install.md says, and adds an address pool and an Ingress.
 func (tb *table) install(t *testing.T) {
 	t.Helper()
 	tb.installChart(t)

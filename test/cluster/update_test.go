@@ -15,8 +15,8 @@ import (
 // release is the commit from which TestUpdate starts.
 const release = "8b0c187"
 
-// TestUpdate takes a cluster with the agents of a release through the commands of docs/install.md: to today's plain
-// manifests, to the three workloads of the chart, and back to kube-proxy and CoreDNS.
+// TestUpdate takes a cluster with the agents of a release through the commands of docs/start/without-helm.md: to
+// today's plain manifests, to the three workloads of the chart, and back to kube-proxy and CoreDNS.
 func TestUpdate(t *testing.T) {
 	layout := Default
 	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:2], true, true

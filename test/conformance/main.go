@@ -1,4 +1,4 @@
-// Command conformance writes docs/conformance.md from the reports of upstream's conformance specs. See `make
+// Command conformance writes docs/reference/conformance.md from the reports of upstream's conformance specs. See `make
 // conformance`.
 //
 // Each target has one report, that of its last whole run, named TARGET-VERSION.xml after the version of Kubernetes.

@@ -76,9 +76,9 @@ func TestThePageComesFromOneWholeRun(t *testing.T) {
 }
 
 func TestTheCheckedInPageHasTheIntroduction(t *testing.T) {
-	text, err := os.ReadFile("../../docs/conformance.md")
+	text, err := os.ReadFile("../../docs/reference/conformance.md")
 	if err != nil || !strings.HasPrefix(string(text), intro) {
-		t.Errorf("docs/conformance.md (%v) does not begin with:\n%s", err, intro)
+		t.Errorf("docs/reference/conformance.md (%v) does not begin with:\n%s", err, intro)
 	}
 }
 

@@ -15,9 +15,9 @@ cluster of ` + "`minato up`" + `. On a cluster of upstream's own programs, ` + "
 and CoreDNS, so there the specs about the network count. minato is not certified, and its runs differ from a
 certification:
 
-- **The images are stand-ins**, so that the specs need no registry. agnhost and the other test programs are built from
+- **The images are substitutes**, so that the specs need no registry. agnhost and the other test programs are built from
   upstream's source. busybox, nginx and the rest are made of Debian packages, under the names of upstream's images.
-  [suite_images_test.go](../test/cluster/suite_images_test.go) lists them.
+  [suite_images_test.go](../../test/cluster/suite_images_test.go) lists them.
 - **The upstream cluster is one of kubeadm 1.34.3**, older than the specs, with the three workloads of the Helm chart.
 - **The seed is fixed**, and with it the order of the specs. In other orders, the specs about preemption can disturb
   each other and fail.

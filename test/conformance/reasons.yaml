@@ -1,5 +1,5 @@
 # Why some specs do not pass: a list of reasons, each with parts of the names of its specs, as in
 #   - reason: It needs a GPU.
 #     specs: ["[sig-node] GPU"]
-# docs/conformance.md lists them.
+# docs/reference/conformance.md lists them.
 []

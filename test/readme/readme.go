@@ -33,8 +33,10 @@ var seeIt = map[string]string{
 	"k expose deployment nginx --name=web --port=80": `service/web exposed`,
 	"k exec deploy/debugger -- curl -sI --retry 5 --retry-all-errors web": `200 OK`,
 	"bin/minato flows svc/web": `default/debugger-.* default/web .* default/nginx-`,
-	"k create ingress web --class=nginx --rule='web.example.com/*=web:80'": `/web created`,
-	"bin/minato migrate ingress":                          `(?m)^works +default/web `,
+	"k create ingress web --class=minato --rule='web.example.com/*=web:80'": `/web created`,
+	"k exec deploy/debugger -- curl -fsI --retry 5 --retry-all-errors -H 'Host: web.example.com' " +
+		"minato-ingress.kube-system": `200 OK`,
+	"bin/minato explain ingress/web --from lan":           `(?m)^verdict +delivered: .*Ingress default/web`,
 	"bin/minato backup bin/cluster.backup":                `saved \d+ objects`,
 	"bin/minato node kill node2":                          `node2`,
 	"bin/minato node start node2":                         `node2`,

@@ -19,7 +19,7 @@ import (
 
 var pairs = flag.Int("pairs", 10_000, "number of random pairs of namespaces")
 
-// TestNoNamespaceChangesTheRoutesOfAnother has the exceptions of docs/decisions/0008-owners-of-hosts.md.
+// TestNoNamespaceChangesTheRoutesOfAnother has the exceptions of docs/design/decisions/0008-owners-of-hosts.md.
 func TestNoNamespaceChangesTheRoutesOfAnother(t *testing.T) {
 	var common file.Objects
 	if err := common.Parse("base", []byte(base(t))); err != nil {

@@ -13,7 +13,7 @@ import (
 
 const upAtHome = "sudo minato up --detach --host --lb-range 192.168.3.100-192.168.3.120"
 
-// TestHome follows docs/home.md, and the life of the machine after that.
+// TestHome follows docs/guides/home.md, and the life of the machine after that.
 func TestHome(t *testing.T) {
 	onEach(t, all, []string{"nginx", "busybox"},
 		step{"a unit that keeps failing", stopFailingUnit},
@@ -41,16 +41,16 @@ func TestHome(t *testing.T) {
 		step{"removal", remove})
 }
 
-// printed returns the lines as a script, after it has checked that docs/home.md has them.
+// printed returns the lines as a script, after it has checked that docs/guides/home.md has them.
 func printed(t *testing.T, lines ...string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/home.md")
+	page, err := os.ReadFile("../../docs/guides/home.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, line := range lines {
 		if !strings.Contains(string(page), "    "+line+"\n") {
-			t.Fatalf("docs/home.md lacks the command %s", line)
+			t.Fatalf("docs/guides/home.md lacks the command %s", line)
 		}
 	}
 	return strings.Join(lines, "\n")

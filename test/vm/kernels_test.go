@@ -11,7 +11,7 @@ import (
 
 // withoutServices are the tests on the real kernel that need no catch-all element.
 var withoutServices = []guest.Suite{
-	{Package: "minato/internal/sys/nfnl", Skip: "TestElementsAreCountedWithoutAList"}, // see docs/kernels.md
+	{Package: "minato/internal/sys/nfnl", Skip: "TestElementsAreCountedWithoutAList"}, // see docs/reference/kernels.md
 	{Package: "minato/internal/dataplane/nftables/rules"},
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
 	{Package: "minato/internal/cluster/kubelet/cgroup"},

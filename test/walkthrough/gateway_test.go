@@ -28,7 +28,8 @@ func TestGatewayExamples(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	session := readme.Code(t, "docs/gateway.md")["console"] + readme.Code(t, "examples/005-gateway/README.md")["console"]
+	session := readme.Code(t, "docs/guides/gateway.md")["console"] +
+		readme.Code(t, "examples/005-gateway/README.md")["console"]
 	files, _ := filepath.Glob(filepath.Join(dir, "*.yaml"))
 	if len(files) == 0 {
 		t.Fatalf("%s has no examples", dir)

@@ -5,6 +5,7 @@ package walkthrough
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -24,8 +25,17 @@ func TestBothREADMEsHaveTheSameCommands(t *testing.T) {
 func TestREADME(t *testing.T) {
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"nginx", "thr3a/debugger"}, IPv4: "the README shows IPv4"})
-	readme.Follow(t, podTime, checkout(t, w))
+	run := checkout(t, w)
+	readme.Follow(t, podTime, run)
 	wantText(t, w.Kubectl(t, "get", "node", "node1", "-o", "jsonpath={.spec.podCIDRs}"), "10.244.", "fd00:")
+
+	// The README names this command in a table.
+	w.Kubectl(t, "create", "service", "clusterip", "web", "--tcp=80")
+	w.Kubectl(t, "create", "ingress", "web", "--class=nginx", "--rule=web.example.com/*=web:80")
+	works := regexp.MustCompile(`(?m)^works +default/web `)
+	if r := run("bin/minato migrate ingress"); r.Err != nil || !works.MatchString(r.Output()) {
+		t.Errorf("migrate ingress: %v, want success and %q in:\n%s", r.Err, works, r.Output())
+	}
 }
 
 // checkout returns a function that runs a line in a folder whose bin/minato is the program for the world's instance.

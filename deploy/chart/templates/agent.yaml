@@ -95,7 +95,7 @@ spec:
       volumes:
       - name: config
         configMap: {name: minato-agent}
-      - name: heartbeat # docs/loadbalancer.md says how to create this Secret
+      - name: heartbeat # docs/guides/loadbalancer.md says how to create this Secret
         secret: {secretName: minato-heartbeat, optional: true}
       - name: state # by which an agent takes over from another
         hostPath: {path: /var/lib/minato-agent, type: DirectoryOrCreate}

@@ -1,6 +1,6 @@
 // Package apiserver runs the Kubernetes API of one machine: upstream's own REST registries, admission and authorization
-// on a bare k8s.io/apiserver, with an etcd inside this process. docs/decisions/0001-embedded-api.md gives the reasons
-// for this design. The package runs no controllers and no scheduler, and it creates no Nodes.
+// on a bare k8s.io/apiserver, with an etcd inside this process. docs/design/decisions/0001-embedded-api.md gives the
+// reasons for this design. The package runs no controllers and no scheduler, and it creates no Nodes.
 package apiserver
 
 import (

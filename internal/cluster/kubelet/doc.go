@@ -9,7 +9,8 @@
 // the label minato.io/node, and adopts those that run already.
 //
 // It does not schedule, does not remove unused images (images/garbage does), and does not support devices. A pod that
-// asks for something unsupported is refused with an Event, never silently started without it: see docs/pods.md.
+// asks for something unsupported is refused with an Event, never silently started without it: see
+// docs/reference/pods.md.
 //
 // The files, in reading order:
 //

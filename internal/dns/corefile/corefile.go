@@ -1,8 +1,8 @@
 // Package corefile turns the ConfigMaps coredns and coredns-custom of kube-system into the settings of a node's DNS
 // server, so that stub domains, hosts and rewrites made for CoreDNS go on working.
 //
-// It supports a part of CoreDNS's directives (docs/dns.md lists them) and warns about every other one. A text that
-// cannot be read is an error, and the earlier settings stay in force.
+// It supports a part of CoreDNS's directives (docs/reference/dns.md lists them) and warns about every other one. A text
+// that cannot be read is an error, and the earlier settings stay in force.
 //
 // It watches nothing (package source does) and answers no questions (package server does).
 package corefile

@@ -41,7 +41,7 @@ type World struct {
 	Connections func(only model.ServiceName) ([]Connection, error)
 }
 
-// View is one view. Rows marshal to JSON with the field names that docs/cli.md lists.
+// View is one view. Rows marshal to JSON with the field names that docs/reference/cli.md lists.
 type View struct {
 	Rows any
 	Text func(io.Writer) error

@@ -1,5 +1,5 @@
 // Package verify checks the Service layer of any cluster with real traffic, from temporary pods. It expects what
-// kube-proxy and CoreDNS do, whichever programs serve the cluster. See docs/verify.md.
+// kube-proxy and CoreDNS do, whichever programs serve the cluster. See docs/guides/verify.md.
 //
 // It creates objects only in a namespace of its own, and changes nothing else.
 package verify

@@ -161,7 +161,7 @@ func TestALeaderWithoutTheAPIStopsBeforeAnotherFollows(t *testing.T) {
 		if leader := <-v.leaders; leader != "second" { // join checks that the first one has stopped
 			t.Fatalf("%s follows", leader)
 		}
-		if took := time.Since(cut); took > 20*time.Second { // as docs/agent.md promises
+		if took := time.Since(cut); took > 20*time.Second { // as docs/design/workloads.md promises
 			t.Errorf("nobody led for %s", took)
 		}
 		first.cut.Store(false)

@@ -1,4 +1,4 @@
-// Package heap decides how far a program's heap may grow. docs/decisions/0003-memory.md has the figures behind it.
+// Package heap decides how far a program's heap may grow. docs/design/decisions/0003-memory.md has the figures.
 //
 // It leaves alone what GOGC and GOMEMLIMIT say.
 package heap

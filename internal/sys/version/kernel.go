@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// MinimumKernel is the oldest Linux that has everything that minato uses; see docs/kernels.md.
+// MinimumKernel is the oldest Linux that has everything that minato uses; see docs/reference/kernels.md.
 const MinimumKernel = "5.13"
 
 // Older reports whether a version, such as 6.1.0-18-amd64, is older than another one. Only the first two numbers count.

@@ -1,4 +1,4 @@
-# The rights that docs/agent.md gives to the agent.
+# The rights that docs/operate/security.md gives to the agent.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

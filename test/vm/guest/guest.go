@@ -22,7 +22,7 @@ import (
 	"minato/internal/sys/netns/netnstest"
 )
 
-// The addresses are those of docs/home.md. RouterName is the only name that the router knows.
+// The addresses are those of docs/guides/home.md. RouterName is the only name that the router knows.
 const (
 	Addr       = "192.168.3.33"
 	Router     = "192.168.3.1"
