@@ -1,6 +1,7 @@
 package statuswriter
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,6 +10,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"minato/internal/apply/status"
+	"minato/internal/model"
 	"minato/internal/source"
 )
 
@@ -75,7 +78,11 @@ func TestTheClassIsMadeOnlyWhereThereIsNone(t *testing.T) {
 	})
 	other := newIngressWorld(t, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}})
 	other.create(newAPIIngress("site", "nginx"))
-	other.eventually("the first round", func() bool { return len(other.client.Actions()) > 0 })
+	other.eventually("a round that has seen the Ingress", func() bool {
+		s := other.builder.Current()
+		return s.Ingress(model.IngressName{Namespace: "default", Name: "site"}) != nil &&
+			slices.ContainsFunc(other.board.Entries(), func(e status.Entry) bool { return e.Applied >= s.Revision })
+	})
 	if all, err := other.client.NetworkingV1().IngressClasses().List(t.Context(), metav1.ListOptions{}); err != nil ||
 		len(all.Items) != 1 {
 		t.Errorf("beside another class: %v %v", all.Items, err)
