@@ -15,10 +15,12 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/util/flowcontrol"
 
 	"minato/internal/model"
 	routes "minato/internal/route"
 	"minato/internal/source"
+	"minato/internal/statuswriter/front"
 )
 
 // IngressComponent is the name under which an IngressWriter reports; it belongs to no node.
@@ -55,8 +57,9 @@ type IngressWriter struct {
 	pods     podsState // only with IngressConfig.Pods
 	logged   string    // problem of the default certificate
 
-	classes       map[string]*classState // those with their own addresses
-	classProblems map[classProblem]bool  // that were logged
+	fronts        ingressFronts
+	lostAt        map[string]time.Time  // since when a class lacks its own address
+	classProblems map[classProblem]bool // that were logged
 }
 
 // ingressState is everything on which the status of Ingresses and the Events about them depend.
@@ -81,7 +84,10 @@ type proxy struct {
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	cfg.Settle = cmp.Or(cfg.Settle, settleTime)
 	return &IngressWriter{cfg: cfg, plan: routes.New(model.Empty()), problems: problems[ingressProblem]{},
-		taken: problems[takenPort]{}, classes: map[string]*classState{}}
+		taken: problems[takenPort]{}, lostAt: map[string]time.Time{},
+		fronts: ingressFronts{servesTarget: cfg.ServesTarget, targets: map[string]routes.Ports{},
+			writer: front.Writer{Client: cfg.Client, Manager: frontManager,
+				Limit: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst)}}}
 }
 
 // Run writes until ctx ends, and then returns nil.
@@ -116,16 +122,16 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 	if w.cfg.Pods != nil {
 		return w.roundForPods(ctx, s, due)
 	}
-	nodes := w.leaveOutTaken(w.listening(s, s.Service(Front), w.cfg.Listening))
+	nodes := w.leaveOutTaken(listening(s, s.Service(Front), w.cfg.Listening))
 	var errs []error
 	if w.cfg.Listening != nil {
 		if err := w.ensureClass(ctx); err != nil {
 			return 0, err
 		}
-		errs = append(errs, w.sharedFront(ctx, s, nodes))
+		errs = append(errs, w.fronts.reconcileShared(ctx, s, w.plan, nodes))
 	}
 	if w.cfg.ServesTarget != nil {
-		errs = append(errs, w.classFronts(ctx, s))
+		errs = append(errs, w.fronts.reconcileClasses(ctx, s, w.plan))
 	}
 	at := map[string]location{}
 	var wait time.Duration
@@ -216,31 +222,6 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 	}
 	w.classed = true
 	return nil
-}
-
-// listening are the nodes whose proxies take requests. Those that are not Ready count only if none is, as after the
-// machine was suspended. A proxy that has only just started keeps the endpoints that it had in the last process.
-// Otherwise, the Service in front would lose all its endpoints at every start, and its address would go from node to
-// node.
-func (w *IngressWriter) listening(s *model.Snapshot, front *model.Service,
-	portsOn func(node string) (routes.Ports, bool)) (nodes []proxy) {
-	inFront := frontPortsOf(front)
-	for n := range s.Nodes() {
-		ports, known := routes.Ports{}, false
-		if portsOn != nil {
-			ports, known = portsOn(n.Name)
-		}
-		if !known {
-			ports = inFront[n.Name]
-		}
-		if len(n.Addrs) > 0 && ports != (routes.Ports{}) {
-			nodes = append(nodes, proxy{Node: n, ports: ports})
-		}
-	}
-	if slices.ContainsFunc(nodes, func(p proxy) bool { return p.Ready }) {
-		nodes = slices.DeleteFunc(nodes, func(p proxy) bool { return !p.Ready })
-	}
-	return nodes
 }
 
 // addresses is where Ingresses are reachable: at the load balancer's address, else at the nodes' whose proxies have the

@@ -1,24 +1,20 @@
 package statuswriter
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
-	"reflect"
 	"slices"
-	"strings"
+	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	applydiscoveryv1 "k8s.io/client-go/applyconfigurations/discovery/v1"
 
 	"minato/internal/model"
 	routes "minato/internal/route"
 	"minato/internal/source"
+	"minato/internal/statuswriter/front"
 )
 
 // Front is the Service of type LoadBalancer in front of the proxies. It exists while there is an Ingress to serve, so
@@ -34,69 +30,87 @@ const frontManager = "minato-ingress"
 
 const managedBy = "app.kubernetes.io/managed-by"
 
-// front is a Service in front of the proxies, as it should be.
-type front struct {
+// ingressFront is a front of Ingresses, as it should be.
+type ingressFront struct {
 	name  model.ServiceName
 	class string      // empty: the shared address
 	ports []frontPort // frontPorts, and then those of streams
 	nodes []proxy
 }
 
-// targetOn returns where the proxy of a node listens for the port with an index.
-func (f front) targetOn(n proxy, port int) uint16 {
-	if port < len(frontPorts) {
-		return []uint16{n.ports.HTTP, n.ports.HTTPS}[port]
-	}
-	return f.ports[port].target
-}
-
 // owns reports whether a Service with the name of the front may be changed. For a class, users may create it.
-func (f front) owns(svc *corev1.Service) bool {
-	return svc.Labels[managedBy] == frontManager || f.class != "" && len(svc.Spec.Selector) == 0
+func (f ingressFront) owns(svc *corev1.Service) bool {
+	return createdHere(svc) || f.class != "" && len(svc.Spec.Selector) == 0
 }
 
-// frontSlice holds the endpoints of one IP family: a slice has one, and no other later.
-type frontSlice struct {
-	ipv6 bool
-	name string
-	kind discoveryv1.AddressType
-}
+func createdHere(svc *corev1.Service) bool { return svc.Labels[managedBy] == frontManager }
 
-// endpoint is a port of a proxy, by its name at the Service.
-type endpoint struct {
-	port string
-	at   netip.AddrPort
-}
-
-func compareEndpoints(a, b endpoint) int {
-	return cmp.Or(strings.Compare(a.port, b.port), a.at.Compare(b.at))
-}
-
-// slicesOf returns the EndpointSlices of a front. Those of classes have a dot, so no class has the name of another's.
-func slicesOf(n model.ServiceName) []frontSlice {
-	v4, v6 := n.Name+".ipv4", n.Name+".ipv6"
-	if n == Front {
-		v4, v6 = n.Name, n.Name+"-ipv6"
+// initial returns the Service with the fields that are set only once. Policy Local keeps the client's address, since
+// each node's proxy is that node's own endpoint. It needs no NodePorts, because the proxies have ports of the nodes.
+func (f ingressFront) initial() *corev1.Service {
+	return &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{
+			Name: f.name.Name, Namespace: f.name.Namespace,
+			Labels:      map[string]string{managedBy: frontManager},
+			Annotations: map[string]string{source.LastAddressAnnotation: "true"},
+		},
+		Spec: corev1.ServiceSpec{
+			Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
+			AllocateLoadBalancerNodePorts: new(false), IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
+		},
 	}
-	return []frontSlice{{false, v4, discoveryv1.AddressTypeIPv4}, {true, v6, discoveryv1.AddressTypeIPv6}}
 }
 
-// sharedFront makes the Service of the shared address as it should be, or deletes it.
-func (w *IngressWriter) sharedFront(ctx context.Context, s *model.Snapshot, nodes []proxy) error {
+// fill gives an empty slice its ports and endpoints. All nodes have the same ports, because only the one node of
+// --host can have unusual ones.
+func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
+	ports := slices.Clone(f.ports)
+	for _, n := range f.nodes {
+		copy(ports, httpPorts(n.ports))
+		if a := n.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6); a.IsValid() {
+			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{a.String()},
+				NodeName: new(n.Name), Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
+		}
+	}
+	for _, p := range ports {
+		slice.Ports = append(slice.Ports,
+			discoveryv1.EndpointPort{Name: &p.name, Port: new(int32(p.target)), Protocol: new(front.Protocol(p.protocol))})
+	}
+}
+
+// sliceNames returns the names of a front's EndpointSlices for IPv4 and IPv6. Those of classes have a dot, so no class
+// has the name of another's.
+func sliceNames(n model.ServiceName) []string {
+	if n == Front {
+		return []string{n.Name, n.Name + "-ipv6"}
+	}
+	return []string{n.Name + ".ipv4", n.Name + ".ipv6"}
+}
+
+// ingressFronts decides which fronts the Ingresses need where no manifest has them.
+type ingressFronts struct {
+	writer       front.Writer
+	servesTarget func(node string, port uint16) (listening, known bool)
+	targets      map[string]routes.Ports // the last ones of each class; the snapshot may lack the Service that has them
+}
+
+// reconcileShared makes the Service of the shared address as it should be, or deletes it.
+func (fs *ingressFronts) reconcileShared(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
+	nodes []proxy) error {
 	have := s.Service(Front)
 	switch {
-	case w.plan.Empty() && have == nil:
+	case plan.Empty() && have == nil:
 		return nil
-	case w.plan.Empty() && !customized(have):
-		return w.deleteFront(ctx, Front)
+	case plan.Empty() && !customized(have):
+		return fs.delete(ctx, Front)
 	}
-	f := front{name: Front, ports: httpPorts(routes.UsualPorts), nodes: nodes}
+	f := ingressFront{name: Front, ports: httpPorts(routes.UsualPorts), nodes: nodes}
 	for _, c := range s.Controllers {
 		if c.Placement != model.AtOwnAddress {
 			f.ports = append(f.ports, streamPorts(s, c)...)
 		}
 	}
-	return w.writeFront(ctx, f, have)
+	return fs.write(ctx, f, have)
 }
 
 // customized reports whether a new Service would let more clients in than this one, or get another address than the
@@ -105,50 +119,113 @@ func customized(svc *model.Service) bool {
 	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != ""
 }
 
-// writeFront writes a Service and its endpoints where they differ. have may be nil.
-func (w *IngressWriter) writeFront(ctx context.Context, f front, have *model.Service) (err error) {
-	if have == nil {
-		if err := w.createFront(ctx, f); err != nil {
-			return err
+// reconcileClasses keeps the Services of the classes with their own addresses. They exist also without an Ingress, so
+// that users can choose their addresses first.
+func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
+	var errs []error
+	for _, class := range plan.Classes() {
+		f := ingressFront{name: model.ClassService(class), class: class}
+		have := s.Service(f.name)
+		if have != nil && (have.Selector != "" || have.Type == model.TypeExternalName) {
+			continue // it leads to something else
 		}
-	} else if !f.portsCurrent(have) {
-		err = w.updatePorts(ctx, f) // if it fails, the other ports still need their endpoints
+		at := fs.chooseTargets(s, plan, class)
+		if at == (routes.Ports{}) {
+			continue // Plan.Unreachable says so
+		}
+		f.ports = append(httpPorts(at), streamPorts(s, s.Controller(class))...)
+		f.nodes = listening(s, have, func(node string) (routes.Ports, bool) {
+			http, known := fs.servesTarget(node, at.HTTP)
+			if https, _ := fs.servesTarget(node, at.HTTPS); !http || !https || at != plan.Targets(class) {
+				return routes.Ports{}, known
+			}
+			return at, known
+		})
+		errs = append(errs, fs.write(ctx, f, have))
 	}
-	for _, slice := range slicesOf(f.name) {
-		if !slices.Equal(slice.want(f), slice.have(f, have)) {
-			err = errors.Join(err, w.applyEndpoints(ctx, f, slice))
+	for svc := range s.ClassServices() {
+		if svc.LoadBalancer.Labels[managedBy] == frontManager && s.ClassBehind(svc.Name) == "" && !customized(svc) {
+			errs = append(errs, fs.delete(ctx, svc.Name))
 		}
 	}
-	return err
+	return errors.Join(errs...)
 }
 
-// want is where the proxies listen in the family, sorted.
-func (s frontSlice) want(f front) (all []endpoint) {
-	for _, n := range f.nodes {
-		for i, p := range f.ports {
-			if a := n.Addr(s.ipv6); a.IsValid() {
-				all = append(all, endpoint{p.name, netip.AddrPortFrom(a, f.targetOn(n, i))})
+// chooseTargets returns the target ports that the Service of a class has, or else those that it should get. They are
+// zero if none are free.
+func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, class string) routes.Ports {
+	if at := plan.Targets(class); at != (routes.Ports{}) {
+		fs.targets[class] = at
+		return at
+	}
+	used := map[uint16]bool{0: true}
+	for svc := range s.ClassServices() {
+		for _, p := range svc.Ports {
+			if number, _ := strconv.ParseUint(p.TargetPort, 10, 16); svc.Name != model.ClassService(class) {
+				used[uint16(number)] = true
 			}
 		}
 	}
-	slices.SortFunc(all, compareEndpoints)
-	return all
+	for other, o := range fs.targets {
+		if other != class {
+			used[o.HTTP], used[o.HTTPS] = true, true
+		}
+	}
+	at := fs.targets[class]
+	for next := uint16(model.FirstClassTarget); used[at.HTTP] || used[at.HTTPS]; next += 2 {
+		if next >= model.LastClassTarget {
+			return routes.Ports{}
+		}
+		at = routes.Ports{HTTP: next, HTTPS: next + 1}
+	}
+	fs.targets[class] = at
+	return at
 }
 
-// have is what the Service has, sorted; it may be nil.
-func (s frontSlice) have(f front, svc *model.Service) (all []endpoint) {
-	if svc == nil {
+// write writes a front where it differs from have, which may be nil. In an existing Service it changes only the ports,
+// so that the settings of users stay.
+func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.Service) error {
+	current, had := have != nil && f.portsCurrent(have), fs.writer.Slices(have)
+	var want []*discoveryv1.EndpointSlice
+	for i, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
+		slice := fs.writer.NewSlice(f.name, sliceNames(f.name)[i], family)
+		if f.fill(slice); len(slice.Endpoints) > 0 || had[slice.Name] != nil {
+			want, current = append(want, slice), current && front.Current(had[slice.Name], slice)
+		}
+	}
+	if current {
 		return nil
 	}
-	for _, p := range f.ports {
-		for b := range svc.Backends(p.name, p.protocol) {
-			if b.Addr.Addr().Is6() == s.ipv6 {
-				all = append(all, endpoint{p.name, b.Addr})
-			}
-		}
+	owned := false
+	_, err := fs.writer.Write(ctx, f.initial(), func(svc *corev1.Service) bool {
+		owned, svc.Spec.Ports = f.owns(svc), f.shapePorts(svc.Spec.Ports)
+		return owned
+	})
+	if owned && (err == nil || have != nil) { // if a new port is refused, the others still need their endpoints
+		err = errors.Join(err, fs.writer.WriteSlices(ctx, have, want))
 	}
-	slices.SortFunc(all, compareEndpoints)
-	return all
+	if err != nil && !front.Raced(err) {
+		return fmt.Errorf("write Service %s: %w", f.name, err)
+	}
+	return nil
+}
+
+func (fs *ingressFronts) delete(ctx context.Context, name model.ServiceName) error {
+	if err := fs.writer.Delete(ctx, name, sliceNames(name), createdHere); !front.Raced(err) {
+		return err
+	}
+	return nil
+}
+
+// listening returns the nodes whose proxies take the requests for a front. svc and portsOn may be nil.
+func listening(s *model.Snapshot, svc *model.Service, portsOn func(node string) (routes.Ports, bool)) (nodes []proxy) {
+	if portsOn == nil {
+		portsOn = func(string) (routes.Ports, bool) { return routes.Ports{}, false }
+	}
+	for _, p := range front.Proxies(s, frontPortsOf(svc), portsOn) {
+		nodes = append(nodes, proxy{Node: p.Node, ports: p.Ports})
+	}
+	return nodes
 }
 
 // frontPortsOf returns the ports of each node's proxy that the Service has as ready endpoints; svc may be nil.
@@ -168,101 +245,4 @@ func frontPortsOf(svc *model.Service) map[string]routes.Ports {
 		}
 	}
 	return byNode
-}
-
-// createFront creates the Service. Policy Local keeps the client's address, since each node's proxy is that node's own
-// endpoint. The Service needs no NodePorts, because the proxies have ports of the nodes already, and has an address of
-// each family that the cluster has. A Service of that name that is not ours stays as it is.
-func (w *IngressWriter) createFront(ctx context.Context, f front) error {
-	no, families := false, corev1.IPFamilyPolicyPreferDualStack
-	svc := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{
-			Name: f.name.Name, Namespace: f.name.Namespace,
-			Labels:      map[string]string{managedBy: frontManager},
-			Annotations: map[string]string{source.LastAddressAnnotation: "true"},
-		},
-		Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
-			AllocateLoadBalancerNodePorts: &no, IPFamilyPolicy: &families,
-		},
-	}
-	svc.Spec.Ports = f.shapePorts(nil)
-	_, err := w.cfg.Client.CoreV1().Services(f.name.Namespace).Create(ctx, svc,
-		metav1.CreateOptions{FieldManager: frontManager})
-	if err != nil && !apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("create Service %s: %w", f.name, err)
-	}
-	return nil
-}
-
-// updatePorts changes only the ports of the Service, so that everything stays that users have set.
-func (w *IngressWriter) updatePorts(ctx context.Context, f front) error {
-	services := w.cfg.Client.CoreV1().Services(f.name.Namespace)
-	svc, err := services.Get(ctx, f.name.Name, metav1.GetOptions{})
-	if err == nil && f.owns(svc) {
-		if ports := f.shapePorts(svc.Spec.Ports); !reflect.DeepEqual(ports, svc.Spec.Ports) {
-			svc.Spec.Ports = ports
-			_, err = services.Update(ctx, svc, metav1.UpdateOptions{FieldManager: frontManager})
-		}
-	}
-	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) { // then another snapshot follows
-		return fmt.Errorf("write the ports of Service %s: %w", f.name, err)
-	}
-	return nil
-}
-
-func (w *IngressWriter) applyEndpoints(ctx context.Context, f front, s frontSlice) error {
-	slice := applydiscoveryv1.EndpointSlice(s.name, f.name.Namespace).
-		WithLabels(map[string]string{discoveryv1.LabelServiceName: f.name.Name, discoveryv1.LabelManagedBy: frontManager}).
-		WithAddressType(s.kind)
-	for i, p := range f.ports {
-		if len(f.nodes) > 0 {
-			p.target = f.targetOn(f.nodes[0], i) // the same on all nodes, because only the one node of --host can have others
-		}
-		slice.WithPorts(applydiscoveryv1.EndpointPort().WithName(p.name).WithPort(int32(p.target)).
-			WithProtocol(apiProtocol(p.protocol)))
-	}
-	for _, n := range f.nodes {
-		if a := n.Addr(s.ipv6); a.IsValid() {
-			slice.WithEndpoints(applydiscoveryv1.Endpoint().WithAddresses(a.String()).WithNodeName(n.Name).
-				WithConditions(applydiscoveryv1.EndpointConditions().WithReady(true)))
-		}
-	}
-	svc, err := w.cfg.Client.CoreV1().Services(f.name.Namespace).Get(ctx, f.name.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil // the next snapshot says so, and it is made anew
-	}
-	if err == nil && !f.owns(svc) {
-		return nil
-	}
-	if err == nil {
-		_, err = w.cfg.Client.DiscoveryV1().EndpointSlices(f.name.Namespace).Apply(ctx, slice,
-			metav1.ApplyOptions{FieldManager: frontManager, Force: true})
-	}
-	if err != nil {
-		return fmt.Errorf("write the endpoints of Service %s: %w", f.name, err)
-	}
-	return nil
-}
-
-// deleteFront deletes what createFront and applyEndpoints have made.
-func (w *IngressWriter) deleteFront(ctx context.Context, name model.ServiceName) error {
-	services := w.cfg.Client.CoreV1().Services(name.Namespace)
-	svc, err := services.Get(ctx, name.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) || err == nil && svc.Labels[managedBy] != frontManager {
-		return nil
-	}
-	if err == nil {
-		err = services.Delete(ctx, name.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &svc.UID}})
-	}
-	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("delete Service %s: %w", name, err)
-	}
-	for _, f := range slicesOf(name) {
-		err := w.cfg.Client.DiscoveryV1().EndpointSlices(name.Namespace).Delete(ctx, f.name, metav1.DeleteOptions{})
-		if err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("delete the endpoints of Service %s: %w", name, err)
-		}
-	}
-	return nil
 }

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"minato/internal/model"
+	"minato/internal/statuswriter/front"
 )
 
 // MovedComponent is the name under which a MovedWriter reports; it belongs to no node.
@@ -70,14 +70,14 @@ func hasSliceOf(svc *model.Service, manager string) bool {
 		slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.ManagedBy == manager })
 }
 
-// follow writes the slices of a moved Service that differ from the front. Without a front, they stay as they are.
-func (w MovedWriter) follow(ctx context.Context, moved, front *model.Service) (err error) {
+// follow writes the slices of a moved Service that differ from own, the front. If own is nil, they stay as they are.
+func (w MovedWriter) follow(ctx context.Context, moved, own *model.Service) (err error) {
 	for _, slice := range moved.Slices {
-		if front == nil || slice.ManagedBy != w.Front.Name {
+		if own == nil || slice.ManagedBy != w.Front.Name {
 			continue
 		}
-		want := endpointsIn(slice.IPv6, front.Slices...)
-		if reflect.DeepEqual(want, endpointsIn(slice.IPv6, slice)) {
+		want := front.Endpoints(slice.IPv6, own.Slices...)
+		if reflect.DeepEqual(want, front.Endpoints(slice.IPv6, slice)) {
 			continue
 		}
 		// A revert takes a slice back by its label. The test keeps a late write from undoing that.
@@ -92,37 +92,4 @@ func (w MovedWriter) follow(ctx context.Context, moved, front *model.Service) (e
 		}
 	}
 	return err
-}
-
-// endpointsIn returns the endpoints of one IP family, each once, in the order of their addresses.
-func endpointsIn(ipv6 bool, from ...*model.BackendSlice) []discoveryv1.Endpoint {
-	var backends []model.Backend
-	for _, slice := range from {
-		if slice.IPv6 == ipv6 {
-			backends = append(backends, slice.Backends...)
-		}
-	}
-	slices.SortStableFunc(backends, func(a, b model.Backend) int { return a.Addr.Addr().Compare(b.Addr.Addr()) })
-	all := []discoveryv1.Endpoint{}
-	for _, b := range slices.CompactFunc(backends,
-		func(a, b model.Backend) bool { return a.Addr.Addr() == b.Addr.Addr() }) {
-		all = append(all, EndpointOf(b))
-	}
-	return all
-}
-
-// EndpointOf returns a backend as an EndpointSlice has it.
-func EndpointOf(b model.Backend) discoveryv1.Endpoint {
-	e := discoveryv1.Endpoint{Addresses: []string{b.Addr.Addr().String()},
-		Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating}}
-	if b.NodeName != "" {
-		e.NodeName = &b.NodeName
-	}
-	if b.Zone != "" {
-		e.Zone = &b.Zone
-	}
-	if namespace, name, ok := strings.Cut(b.Target, "/"); ok {
-		e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
-	}
-	return e
 }

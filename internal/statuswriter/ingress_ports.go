@@ -2,13 +2,13 @@ package statuswriter
 
 import (
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"minato/internal/model"
 	routes "minato/internal/route"
+	"minato/internal/statuswriter/front"
 )
 
 var frontPorts = []struct {
@@ -43,13 +43,9 @@ func streamPorts(s *model.Snapshot, c *model.Controller) (all []frontPort) {
 	return all
 }
 
-func apiProtocol(p model.Protocol) corev1.Protocol {
-	return corev1.Protocol(strings.ToUpper(p.String()))
-}
-
 // shapePorts returns the ports that the Service should have in place of have. Those that users have added stay, and
 // so do all of ports 80 and 443 at the shared address, whose targets mean nothing.
-func (f front) shapePorts(have []corev1.ServicePort) []corev1.ServicePort {
+func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort {
 	all := slices.DeleteFunc(slices.Clone(have), func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
 		return model.FirstStreamTarget <= target && target <= model.LastStreamTarget &&
@@ -59,7 +55,7 @@ func (f front) shapePorts(have []corev1.ServicePort) []corev1.ServicePort {
 		if f.class == "" && i < len(frontPorts) && len(have) > 0 {
 			continue
 		}
-		protocol := apiProtocol(want.protocol)
+		protocol := front.Protocol(want.protocol)
 		at := slices.IndexFunc(all, func(p corev1.ServicePort) bool {
 			return p.Name == want.name || p.Port == int32(want.port) && p.Protocol == protocol
 		})
@@ -73,10 +69,10 @@ func (f front) shapePorts(have []corev1.ServicePort) []corev1.ServicePort {
 }
 
 // portsCurrent reports whether shapePorts would leave the ports of a Service as they are.
-func (f front) portsCurrent(svc *model.Service) bool {
+func (f ingressFront) portsCurrent(svc *model.Service) bool {
 	var have []corev1.ServicePort
 	for _, p := range svc.Ports {
-		have = append(have, corev1.ServicePort{Name: p.Name, Protocol: apiProtocol(p.Protocol), Port: int32(p.Port),
+		have = append(have, corev1.ServicePort{Name: p.Name, Protocol: front.Protocol(p.Protocol), Port: int32(p.Port),
 			TargetPort: intstr.Parse(p.TargetPort)})
 	}
 	return slices.Equal(have, f.shapePorts(have))

@@ -18,10 +18,18 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/kube"
+	"minato/internal/sys/wake"
 )
 
 // retryForbidden is how often the writer tries to create its class if the account may not.
 const retryForbidden = time.Minute
+
+// classWriter creates the GatewayClass of this process, and writes the status and the finalizer of minato's classes.
+type classWriter struct {
+	cfg         Config
+	queue       *queue
+	kindMissing wake.Signal // the API has no GatewayClasses
+}
 
 // supportedFeatures returns all features but those of meshes, sorted.
 func supportedFeatures() (names []string) {
@@ -32,7 +40,7 @@ func supportedFeatures() (names []string) {
 	return names
 }
 
-func (w *Writer) reconcileClass(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
+func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	class, _ := api.Classes.Get(ref.Name)
 	have, _ := api.Reported.Get(ref)
 	if class == nil && ref.Name == w.cfg.Class {
@@ -61,13 +69,13 @@ func (w *Writer) reconcileClass(ctx context.Context, api *model.GatewayAPI, ref 
 
 // reportPending says why a class of minato waits that this process does not serve. It leaves the status alone once the
 // pods of that class have written it.
-func (w *Writer) reportPending(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
+func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
 	have *model.Reported) error {
 	const pending = string(gatewayv1.GatewayClassReasonPending)
 	if has, ok := have.Conditions.Get(model.Accepted); ok && (has.Reason != pending || has.Generation >= c.Generation) {
 		return nil
 	}
-	return w.gateways.patchStatus(ctx, api, c.Object, func(status *apiStatus) error {
+	return w.queue.patchStatus(ctx, api, c.Object, func(status *apiStatus) error {
 		if has := meta.FindStatusCondition(status.Conditions, model.Accepted); has == nil || has.Reason == pending {
 			meta.SetStatusCondition(&status.Conditions, metav1.Condition{Type: model.Accepted,
 				Status: metav1.ConditionUnknown, Reason: pending, ObservedGeneration: c.Generation,
@@ -77,8 +85,9 @@ func (w *Writer) reportPending(ctx context.Context, api *model.GatewayAPI, c *mo
 	})
 }
 
-func (w *Writer) writeClass(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass, names []string) error {
-	return w.gateways.patchStatus(ctx, api, c.Object, func(status *apiStatus) (err error) {
+func (w *classWriter) writeClass(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
+	names []string) error {
+	return w.queue.patchStatus(ctx, api, c.Object, func(status *apiStatus) (err error) {
 		status.Conditions = mergeConditions(status.Conditions, c.Conditions, c.Generation)
 		var all []gatewayv1.SupportedFeature
 		for _, name := range names {
@@ -91,9 +100,9 @@ func (w *Writer) writeClass(ctx context.Context, api *model.GatewayAPI, c *model
 	})
 }
 
-func (w *Writer) writeFinalizer(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass) error {
+func (w *classWriter) writeFinalizer(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass) error {
 	const finalizer = gatewayv1.GatewayClassFinalizerGatewaysExist
-	return w.gateways.patch(ctx, api, c.Object, func(live *unstructured.Unstructured) (*mergePatch, error) {
+	return w.queue.patch(ctx, api, c.Object, func(live *unstructured.Unstructured) (*mergePatch, error) {
 		all := append([]string{}, live.GetFinalizers()...)
 		var patch mergePatch
 		switch has := slices.Contains(all, finalizer); {
@@ -109,7 +118,7 @@ func (w *Writer) writeFinalizer(ctx context.Context, api *model.GatewayAPI, c *m
 }
 
 // createClass creates the class of this writer. A manifest cannot have it, because the CRDs may come later.
-func (w *Writer) createClass(ctx context.Context, ref model.ObjectRef) error {
+func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) error {
 	class := &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": gatewayv1.GroupVersion.String(), "kind": ref.Kind, "metadata": map[string]any{"name": ref.Name},
 		"spec": map[string]any{"controllerName": model.GatewayController}}}
@@ -118,7 +127,7 @@ func (w *Writer) createClass(ctx context.Context, ref model.ObjectRef) error {
 	case apierrors.IsNotFound(err):
 		w.kindMissing.Notify()
 	case apierrors.IsForbidden(err): // the manifests are older than the program, which package kube reports
-		w.gateways.AddAfter(ref, retryForbidden)
+		w.queue.AddAfter(ref, retryForbidden)
 	case err != nil && !apierrors.IsAlreadyExists(err):
 		return fmt.Errorf("create the class: %w", err)
 	}
@@ -126,7 +135,7 @@ func (w *Writer) createClass(ctx context.Context, ref model.ObjectRef) error {
 }
 
 // awaitClassKind lets createClass try again whenever the API has got the kind, until ctx ends.
-func (w *Writer) awaitClassKind(ctx context.Context) {
+func (w *classWriter) awaitClassKind(ctx context.Context) {
 	ref := classRef(w.cfg.Class)
 	for {
 		select {
@@ -134,14 +143,14 @@ func (w *Writer) awaitClassKind(ctx context.Context) {
 			return
 		case <-w.kindMissing:
 			kube.AwaitKind(ctx, w.cfg.Client, resourceOf(ref.Kind, gatewayv1.GroupVersion.Version))
-			w.gateways.AddAfter(ref, coalesce)
+			w.queue.AddAfter(ref, coalesce)
 		}
 	}
 }
 
 // confirmMissing returns an error unless the API itself says that a class does not exist. The snapshot may lack a class
 // that was only just created, and a Gateway must not lose its address because of that.
-func (w *Writer) confirmMissing(ctx context.Context, class string) error {
+func (w *classWriter) confirmMissing(ctx context.Context, class string) error {
 	_, err := w.classes().Get(ctx, class, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
@@ -152,6 +161,6 @@ func (w *Writer) confirmMissing(ctx context.Context, class string) error {
 	return fmt.Errorf("read GatewayClass %s: %w", class, err)
 }
 
-func (w *Writer) classes() dynamic.ResourceInterface {
+func (w *classWriter) classes() dynamic.ResourceInterface {
 	return kube.Custom(w.cfg.Client).Resource(resourceOf(model.KindGatewayClass, gatewayv1.GroupVersion.Version))
 }

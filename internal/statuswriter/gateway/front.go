@@ -6,21 +6,21 @@ import (
 	"hash/crc32"
 	"maps"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/util/flowcontrol"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/statuswriter/front"
 )
 
 const (
@@ -33,8 +33,21 @@ const (
 	addressesAnnotation = "metallb.io/loadBalancerIPs"
 )
 
-// front is what the writer remembers of the Service in front of a Gateway.
-type front struct {
+// fronts decides what the fronts of all Gateways contain, and whether they work.
+type fronts struct {
+	cfg     Config
+	writer  front.Writer
+	states  map[model.ObjectName]*frontState // by Gateway
+	targets targets
+}
+
+func newFronts(cfg Config, limit flowcontrol.RateLimiter) *fronts {
+	return &fronts{cfg: cfg, writer: front.Writer{Client: cfg.Client, Manager: manager, Limit: limit},
+		states: map[model.ObjectName]*frontState{}}
+}
+
+// frontState is what the writer remembers of the front of a Gateway.
+type frontState struct {
 	uid     string              // of the Gateway
 	ports   []model.GatewayPort // with the targets that the Service has now
 	targets map[string]uint16   // of the Service, by the names of its ports; nil: unknown
@@ -48,8 +61,8 @@ type front struct {
 	sets    []*model.ListenerSet // whose status says that the Gateway exists
 }
 
-// reconcileFront creates, repairs or deletes the Service of a served Gateway, and its EndpointSlices.
-func (w *Writer) reconcileFront(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *front) error {
+// reconcile creates, repairs or deletes the Service of a served Gateway, and its EndpointSlices.
+func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
 	name := model.FrontOf(g.Ref.ObjectName)
 	have := s.Service(name)
 	f.ports, f.problem, f.exhausted = slices.Clone(g.Ports), "", false
@@ -59,22 +72,22 @@ func (w *Writer) reconcileFront(ctx context.Context, s *model.Snapshot, g *model
 	switch {
 	case have != nil && have.GatewayUID != g.UID:
 		f.problem = nameTaken(name)
-		w.hold(f, nil)
-		return w.reconcileSlices(ctx, have, nil)
+		fs.hold(f, nil)
+		return fs.writer.WriteSlices(ctx, have, nil)
 	case len(g.Ports) > 0:
 	case have == nil:
 		return nil
 	case accepted.True, accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid), len(have.SourceRanges) > 0:
 		// The Service keeps its address and what the user has added, but leads nowhere.
-		return w.reconcileSlices(ctx, have, nil)
+		return fs.writer.WriteSlices(ctx, have, nil)
 	default:
-		w.hold(f, nil)
-		return w.deleteFront(ctx, have, name, g.UID)
+		fs.hold(f, nil)
+		return fs.delete(ctx, have, name, g.UID)
 	}
 	if have != nil && frontCurrent(have, g) {
-		w.hold(f, targetsOf(have))
-	} else if err := w.writeFront(ctx, s, g, f); err != nil {
-		if !apierrors.IsConflict(err) && !apierrors.IsAlreadyExists(err) {
+		fs.hold(f, targetsOf(have))
+	} else if err := fs.write(ctx, s, g, f); err != nil {
+		if !front.Raced(err) {
 			if f.refusal = refusal; refusal.Generation != g.Generation {
 				f.refusal = model.Condition{Generation: g.Generation,
 					Message: fmt.Sprintf("Service %s cannot be written: %v", name, err)}
@@ -82,14 +95,14 @@ func (w *Writer) reconcileFront(ctx context.Context, s *model.Snapshot, g *model
 			f.problem = f.refusal.Message
 		}
 		if f.ports = slices.Clone(g.Ports); have != nil { // the ports that it has go on working
-			_ = w.reconcileSlices(ctx, have, w.slicesOf(s, g, f, have)) // tried again with the Service
+			_ = fs.writer.WriteSlices(ctx, have, fs.slicesOf(s, g, f, have)) // tried again with the Service
 		}
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
 	if have == nil { // only a snapshot with the Service shows which slices it has
 		return nil
 	}
-	return w.reconcileSlices(ctx, have, w.slicesOf(s, g, f, have))
+	return fs.writer.WriteSlices(ctx, have, fs.slicesOf(s, g, f, have))
 }
 
 func nameTaken(n model.ServiceName) string {
@@ -114,52 +127,40 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 
 func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.Target == 0 }
 
-func (w *Writer) writeFront(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *front) error {
-	if err := w.gateways.limit.Wait(ctx); err != nil {
-		return err
-	}
-	name := model.FrontOf(g.Ref.ObjectName)
-	services := w.cfg.Client.CoreV1().Services(name.Namespace)
-	live, err := services.Get(ctx, name.Name, metav1.GetOptions{})
-	missing := apierrors.IsNotFound(err)
-	if missing {
-		live = w.newFront(s, g)
-	} else if err != nil {
-		return err
-	}
-	has := source.Service(live)
-	if has.GatewayUID != g.UID {
-		f.problem = nameTaken(name)
-		return nil
-	}
-	w.assignTargets(s, g, f, targetsOf(&has.Service))
-	svc := live.DeepCopy()
-	shapeFront(svc, g, slices.DeleteFunc(slices.Clone(f.ports), lacksTarget))
-	switch {
-	case len(svc.Spec.Ports) == 0: // no target is free, and a Service needs a port
-		return nil
-	case missing:
-		_, err = services.Create(ctx, svc, metav1.CreateOptions{FieldManager: manager})
-		f.written = time.Now()
-	case !reflect.DeepEqual(svc, live):
-		_, err = services.Update(ctx, svc, metav1.UpdateOptions{FieldManager: manager})
+func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
+	var shaped *corev1.Service
+	sent, err := fs.writer.Write(ctx, fs.initial(s, g), func(svc *corev1.Service) bool {
+		has := source.Service(svc)
+		if has.GatewayUID != g.UID {
+			f.problem = nameTaken(has.Name)
+			return false
+		}
+		fs.assignTargets(s, g, f, targetsOf(&has.Service))
+		shapeFront(svc, g, slices.DeleteFunc(slices.Clone(f.ports), lacksTarget))
+		if len(svc.Spec.Ports) == 0 { // no target is free, and a Service needs a port
+			return false
+		}
+		shaped = svc
+		return true
+	})
+	if sent {
 		f.written = time.Now()
 	}
-	if err == nil {
-		w.hold(f, targetsOf(&source.Service(svc).Service))
+	if err == nil && shaped != nil {
+		fs.hold(f, targetsOf(&source.Service(shaped).Service))
 	}
 	return err
 }
 
-// newFront returns a Service with the fields that are set only once. On a cluster, it asks for the same load balancer
+// initial returns a Service with the fields that are set only once. On a cluster, it asks for the same load balancer
 // as the Service of the proxies. Only minato and MetalLB are known to need no NodePorts.
-func (w *Writer) newFront(s *model.Snapshot, g *model.Gateway) *corev1.Service {
+func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	name := model.FrontOf(g.Ref.ObjectName)
-	nodePorts, class := w.cfg.Proxies != model.ServiceName{}, ""
+	nodePorts, class := fs.cfg.Proxies != model.ServiceName{}, ""
 	if s.LoadBalancing != nil {
 		class = s.LoadBalancing.Class
 	}
-	if own := s.Service(w.cfg.Proxies); own != nil && own.Type == model.TypeLoadBalancer {
+	if own := s.Service(fs.cfg.Proxies); own != nil && own.Type == model.TypeLoadBalancer {
 		author := own.LoadBalancer.Author
 		nodePorts = len(own.LoadBalancerAddrs) == 0 || author != model.ByMinato && author != model.ByMetalLB
 		class = own.LoadBalancer.Class
@@ -207,7 +208,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
 	for _, p := range ports {
 		port := corev1.ServicePort{Name: p.Name(), Port: int32(p.Number), TargetPort: intstr.FromInt32(int32(p.Number)),
-			Protocol: corev1.Protocol(strings.ToUpper(p.Protocol.String()))}
+			Protocol: front.Protocol(p.Protocol)}
 		if p.Proxied { // Local keeps the client's address
 			port.TargetPort = intstr.FromInt32(int32(p.Target))
 			spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
@@ -262,26 +263,9 @@ func labelValue(name string) string {
 	return fmt.Sprintf("%s-%08x", name[:validation.LabelValueMaxLength-9], crc32.ChecksumIEEE([]byte(name)))
 }
 
-// deleteFront deletes the Service of the Gateway with a UID, and its slices. have is the Service in the snapshot, and
+// delete deletes the Service of the Gateway with a UID, and its slices. have is the Service in the snapshot, and
 // may be nil.
-func (w *Writer) deleteFront(ctx context.Context, have *model.Service, name model.ServiceName, uid string) error {
-	if err := w.gateways.limit.Wait(ctx); err != nil {
-		return err
-	}
-	services := w.cfg.Client.CoreV1().Services(name.Namespace)
-	live, err := services.Get(ctx, name.Name, metav1.GetOptions{})
-	if err == nil && source.Service(live).GatewayUID != uid {
-		return nil
-	}
-	if err == nil && have != nil {
-		err = w.reconcileSlices(ctx, have, nil)
-	}
-	if err == nil {
-		err = services.Delete(ctx, name.Name, metav1.DeleteOptions{
-			Preconditions: &metav1.Preconditions{UID: &live.UID, ResourceVersion: &live.ResourceVersion}})
-	}
-	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("delete Service %s: %w", name, err)
-	}
-	return nil
+func (fs *fronts) delete(ctx context.Context, have *model.Service, name model.ServiceName, uid string) error {
+	return fs.writer.Delete(ctx, name, slices.Collect(maps.Keys(fs.writer.Slices(have))),
+		func(svc *corev1.Service) bool { return source.Service(svc).GatewayUID == uid })
 }

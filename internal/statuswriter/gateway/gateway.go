@@ -31,16 +31,16 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, n mode
 	if err := w.release(ctx, s, n, g); err != nil || g == nil || !g.Served {
 		return err
 	}
-	f := w.fronts[n]
+	f := w.fronts.states[n]
 	if f == nil {
-		f = &front{uid: g.UID}
-		w.fronts[n] = f
+		f = &frontState{uid: g.UID}
+		w.fronts.states[n] = f
 	}
-	frontErr := w.reconcileFront(ctx, s, g, f)
+	frontErr := w.fronts.reconcile(ctx, s, g, f)
 	if apierrors.HasStatusCause(frontErr, "NamespaceTerminating") {
 		return nil
 	}
-	r := w.readinessOf(s, g, f)
+	r := w.fronts.readinessOf(s, g, f)
 	if f.exhausted {
 		r.again = retryExhausted
 	}
@@ -61,11 +61,11 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, n mode
 
 // release deletes the Service of a Gateway that is gone, or is no longer minato's. g may be nil.
 func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectName, g *model.Gateway) error {
-	f, name := w.fronts[n], model.FrontOf(n)
+	f, name := w.fronts.states[n], model.FrontOf(n)
 	have := s.Service(name)
 	switch {
 	case f != nil && (g == nil || g.UID != f.uid): // the garbage collector would do it too, but later
-		if err := w.deleteFront(ctx, have, name, f.uid); err != nil {
+		if err := w.fronts.delete(ctx, have, name, f.uid); err != nil {
 			return err
 		}
 	case g == nil, g.Served:
@@ -76,13 +76,13 @@ func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectN
 				return err
 			}
 		}
-		if err := w.deleteFront(ctx, have, name, g.UID); err != nil {
+		if err := w.fronts.delete(ctx, have, name, g.UID); err != nil {
 			return err
 		}
 	}
 	if f != nil {
-		w.hold(f, nil)
-		delete(w.fronts, n)
+		w.fronts.hold(f, nil)
+		delete(w.fronts.states, n)
 	}
 	if f != nil && (g == nil || g.Controller == "") {
 		for _, set := range f.sets {
@@ -102,7 +102,7 @@ func withdrawn(o model.Object, programmed model.Condition) *listenerOwner {
 
 // abandon takes back the status of a Gateway whose class does not exist, because no other controller will replace it.
 func (w *Writer) abandon(ctx context.Context, api *model.GatewayAPI, g *model.Gateway) error {
-	if err := w.confirmMissing(ctx, g.Class); err != nil {
+	if err := w.classes.confirmMissing(ctx, g.Class); err != nil {
 		return err
 	}
 	pending := notProgrammed(gatewayv1.GatewayReasonPending, "there is no GatewayClass %s", g.Class)

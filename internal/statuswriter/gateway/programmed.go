@@ -34,16 +34,16 @@ func notProgrammed(reason gatewayv1.GatewayConditionReason, format string, v ...
 }
 
 // readinessOf judges by the snapshot, so a Gateway is programmed only after the API has all that was written for it.
-func (w *Writer) readinessOf(s *model.Snapshot, g *model.Gateway, f *front) *readiness {
+func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState) *readiness {
 	svc := s.Service(model.FrontOf(g.Ref.ObjectName))
 	if svc == nil || svc.GatewayUID != g.UID {
 		svc = &model.Service{Name: model.FrontOf(g.Ref.ObjectName)}
 	}
 	r := &readiness{ports: map[model.Port]model.Condition{}}
-	r.address = w.judgeAddresses(s, g, f, svc, r)
+	r.address = fs.judgeAddresses(s, g, f, svc, r)
 	r.gateway = r.address
 	for _, p := range f.ports {
-		c := w.judgePort(s, f, svc, p)
+		c := fs.judgePort(s, f, svc, p)
 		r.ports[model.Port{Protocol: p.Protocol, Port: p.Number}] = c
 		if r.gateway.True || c.Reason == string(gatewayv1.GatewayReasonNoResources) {
 			r.gateway = c
@@ -59,10 +59,10 @@ func (w *Writer) readinessOf(s *model.Snapshot, g *model.Gateway, f *front) *rea
 }
 
 // judgeAddresses fills r.addresses, and says whether the Gateway has all that it asks for.
-func (w *Writer) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *front, svc *model.Service,
+func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontState, svc *model.Service,
 	r *readiness) model.Condition {
 	given := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
-		_, stranded := ipam.Outside(s.LoadBalancing, w.cfg.FormerNetworks, a)
+		_, stranded := ipam.Outside(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a)
 	})
 	if r.addresses = texts(given); len(g.Addresses) == 0 {
@@ -92,10 +92,10 @@ func (w *Writer) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *front, s
 		hint)
 }
 
-func (w *Writer) judgePort(s *model.Snapshot, f *front, svc *model.Service, p model.GatewayPort) model.Condition {
+func (fs *fronts) judgePort(s *model.Snapshot, f *frontState, svc *model.Service, p model.GatewayPort) model.Condition {
 	inService := slices.ContainsFunc(svc.Ports, func(has model.Port) bool { return has.Name == p.Name() })
 	switch {
-	case !p.Proxied && !w.forwards(s):
+	case !p.Proxied && !fs.cfg.forwards(s):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d/%s needs minato's proxy component on the nodes, "+
 			"which does not run; another service proxy cannot forward TCPRoutes and UDPRoutes", p.Number, p.Protocol)
 	case lacksTarget(p) && f.exhausted:
@@ -103,7 +103,7 @@ func (w *Writer) judgePort(s *model.Snapshot, f *front, svc *model.Service, p mo
 			"other Gateways use all of them", p.Number, model.FirstTargetPort, model.LastTargetPort)
 	case !inService, !p.Proxied && len(p.Shares) > 0 && !sharesWritten(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d is not yet in Service %s", p.Number, svc.Name)
-	case p.Proxied && !w.proxyReady(svc, p):
+	case p.Proxied && !fs.proxyReady(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "no proxy is ready for port %d", p.Number)
 	}
 	return programmed()
@@ -119,9 +119,9 @@ func sharesWritten(svc *model.Service, p model.GatewayPort) bool {
 
 // proxyReady reports whether a port has a ready endpoint. On a cluster, the endpoints do not say whether their proxies
 // have opened the port, so the proxy of this process stands for all of them.
-func (w *Writer) proxyReady(svc *model.Service, p model.GatewayPort) bool {
-	if w.cfg.Proxies != (model.ServiceName{}) {
-		if listening, known := w.cfg.Listens("", p.Target); known && !listening {
+func (fs *fronts) proxyReady(svc *model.Service, p model.GatewayPort) bool {
+	if fs.cfg.Proxies != (model.ServiceName{}) {
+		if listening, known := fs.cfg.Listens("", p.Target); known && !listening {
 			return false
 		}
 	}

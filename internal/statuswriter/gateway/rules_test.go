@@ -57,12 +57,12 @@ func TestAFullStatusGetsNoMoreEntries(t *testing.T) {
 }
 
 func TestAGatewayWithoutAFreeTargetSaysSo(t *testing.T) {
-	w := New(Config{Listens: func(string, uint16) (bool, bool) { return false, true }})
-	greedy, late := &front{targets: map[string]uint16{}}, &front{}
+	w := newFronts(Config{Listens: func(string, uint16) (bool, bool) { return false, true }}, nil)
+	greedy, late := &frontState{targets: map[string]uint16{}}, &frontState{}
 	for port := uint16(model.FirstTargetPort); port <= model.LastTargetPort; port++ {
 		greedy.targets[fmt.Sprint(port)] = port
 	}
-	w.fronts[name("greedy")] = greedy
+	w.states[name("greedy")] = greedy
 	s := model.Empty().With(func(e *model.Edit) {
 		e.GatewayAPI().Gateways = e.GatewayAPI().Gateways.Set(name("greedy"), &model.Gateway{})
 	})
@@ -82,19 +82,19 @@ func TestAGatewayWithoutAFreeTargetSaysSo(t *testing.T) {
 }
 
 func TestAContestedTargetStaysWithTheGatewayThatHadItFirst(t *testing.T) {
-	w, live := New(Config{}), map[string]uint16{"tcp-80": 28000}
+	w, live := newFronts(Config{}, nil), map[string]uint16{"tcp-80": 28000}
 	s := model.Empty().With(func(e *model.Edit) {
 		for _, n := range []string{"first", "second"} {
 			g := &model.Gateway{Object: model.Object{Ref: gatewayRef(name(n)), UID: n}}
 			e.GatewayAPI().Gateways = e.GatewayAPI().Gateways.Set(name(n), g)
 			e.SetService(&model.Service{Name: model.FrontOf(name(n)), GatewayUID: n,
 				Ports: []model.Port{{Name: "tcp-80", Protocol: model.TCP, TargetPort: "28000"}}})
-			w.fronts[name(n)] = &front{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}}
+			w.states[name(n)] = &frontState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}}
 		}
 	})
-	w.fronts[name("first")].targets = live
+	w.states[name("first")].targets = live
 	for n, want := range map[string]uint16{"first": 28000, "second": 28001} {
-		f := w.fronts[name(n)]
+		f := w.states[name(n)]
 		if w.assignTargets(s, s.GatewayAPI.Gateway(name(n)), f, live); f.ports[0].Target != want {
 			t.Errorf("%s gets %d, want %d", n, f.ports[0].Target, want)
 		}
@@ -109,9 +109,9 @@ func TestManyProxiesAreSpreadOverSlices(t *testing.T) {
 	s := model.Empty().With(func(e *model.Edit) {
 		e.SetService(&model.Service{Name: name("proxies"), Slices: []*model.BackendSlice{proxies}})
 	})
-	f := &front{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true, Target: 28000}}}
+	f := &frontState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true, Target: 28000}}}
 	got := ""
-	for _, slice := range New(Config{Proxies: name("proxies")}).slicesOf(s, &model.Gateway{}, f,
+	for _, slice := range newFronts(Config{Proxies: name("proxies")}, nil).slicesOf(s, &model.Gateway{}, f,
 		&model.Service{Name: name("g")}) {
 		got += fmt.Sprintln(slice.Name, slice.AddressType, len(slice.Endpoints))
 	}

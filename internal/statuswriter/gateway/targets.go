@@ -52,10 +52,10 @@ func targetsOf(svc *model.Service) map[string]uint16 {
 }
 
 // hold records the target ports that the Service of a Gateway has now.
-func (w *Writer) hold(f *front, byName map[string]uint16) {
+func (fs *fronts) hold(f *frontState, byName map[string]uint16) {
 	for name, port := range f.targets {
 		if byName[name] != port {
-			w.targets.free(port)
+			fs.targets.free(port)
 		}
 	}
 	f.targets = byName
@@ -64,10 +64,10 @@ func (w *Writer) hold(f *front, byName map[string]uint16) {
 // usedBeside returns the target ports of all other Gateways, also of other classes, and those among them that this
 // process has recorded. Its records come before the snapshot, which lacks the newest writes and may have a foreign edit
 // that will be undone.
-func (w *Writer) usedBeside(s *model.Snapshot, own model.ObjectName) (used, held map[uint16]bool) {
+func (fs *fronts) usedBeside(s *model.Snapshot, own model.ObjectName) (used, held map[uint16]bool) {
 	used, held = map[uint16]bool{}, map[uint16]bool{}
 	for n, g := range s.GatewayAPI.Gateways.All() {
-		if f := w.fronts[n]; n != own && f != nil && f.targets != nil {
+		if f := fs.states[n]; n != own && f != nil && f.targets != nil {
 			for _, port := range f.targets {
 				used[port], held[port] = true, true
 			}
@@ -82,8 +82,8 @@ func (w *Writer) usedBeside(s *model.Snapshot, own model.ObjectName) (used, held
 
 // assignTargets gives each proxied port a target: the one that the Service has, or else the one that it had, or else a
 // new one. A contested target stays with the Gateway that had it first. Target stays 0 if none is free.
-func (w *Writer) assignTargets(s *model.Snapshot, g *model.Gateway, f *front, live map[string]uint16) {
-	used, held := w.usedBeside(s, g.Ref.ObjectName)
+func (fs *fronts) assignTargets(s *model.Snapshot, g *model.Gateway, f *frontState, live map[string]uint16) {
+	used, held := fs.usedBeside(s, g.Ref.ObjectName)
 	for i := range f.ports {
 		p := &f.ports[i]
 		if p.Target = 0; p.Proxied && live[p.Name()] == f.targets[p.Name()] && !held[live[p.Name()]] {
@@ -105,6 +105,6 @@ func (w *Writer) assignTargets(s *model.Snapshot, g *model.Gateway, f *front, li
 	for _, port := range live { // of ports that this write removes
 		used[port] = true
 	}
-	assign(func(string) uint16 { return w.targets.choose(used) })
+	assign(func(string) uint16 { return fs.targets.choose(used) })
 	f.exhausted = slices.ContainsFunc(f.ports, lacksTarget)
 }

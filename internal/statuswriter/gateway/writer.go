@@ -7,7 +7,7 @@
 //
 //	writer.go      finds the objects that a change concerns
 //	queue.go       reconciles them at a limited rate, and retries
-//	front.go       the Service of a Gateway
+//	front.go       the Service of a Gateway, which package front writes
 //	targets.go     its target ports
 //	endpoints.go   its EndpointSlices
 //	programmed.go  whether a Gateway and its listeners work
@@ -51,15 +51,12 @@ const coalesce = 250 * time.Millisecond
 type Writer struct {
 	cfg            Config
 	gateways, bulk *queue
-	kindMissing    wake.Signal // the API has no GatewayClasses
+	classes        *classWriter
+	fronts         *fronts // only the worker of the queue gateways uses them
 
 	// Only the goroutine that follows the snapshots uses these.
 	last    *model.Snapshot
 	parents map[model.ObjectRef]model.ObjectName // the Gateway of each Service in front, and of each ListenerSet
-
-	// Only the worker of the queue gateways uses these.
-	fronts  map[model.ObjectName]*front
-	targets targets
 
 	mu   sync.Mutex
 	sets map[model.ObjectRef]*listenerOwner // the ListenerSets that wait in the queue bulk
@@ -67,18 +64,20 @@ type Writer struct {
 
 // New makes a Writer. It does nothing before Run.
 func New(cfg Config) *Writer {
-	return &Writer{cfg: cfg, kindMissing: wake.New(), last: model.Empty(), fronts: map[model.ObjectName]*front{},
+	return &Writer{cfg: cfg, last: model.Empty(),
 		parents: map[model.ObjectRef]model.ObjectName{}, sets: map[model.ObjectRef]*listenerOwner{}}
 }
 
 // Run writes until ctx ends, and then returns nil.
 func (w *Writer) Run(ctx context.Context) error {
 	w.gateways, w.bulk = newQueue("gateways", w.cfg.API), newQueue("routes", w.cfg.API)
+	w.classes = &classWriter{cfg: w.cfg, queue: w.gateways, kindMissing: wake.New()}
+	w.fronts = newFronts(w.cfg, w.gateways.limit)
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	workers.Go(func() { w.gateways.run(ctx, 1, w.reconcile) })
 	workers.Go(func() { w.bulk.run(ctx, bulkWorkers, w.reconcile) })
-	workers.Go(func() { w.awaitClassKind(ctx) })
+	workers.Go(func() { w.classes.awaitClassKind(ctx) })
 	workers.Go(func() {
 		for {
 			select {
@@ -103,7 +102,7 @@ func (w *Writer) reconcile(ctx context.Context, ref model.ObjectRef) error {
 	s := w.cfg.Source.Current()
 	switch ref.Kind {
 	case model.KindGatewayClass:
-		return w.reconcileClass(ctx, &s.GatewayAPI, ref)
+		return w.classes.reconcile(ctx, &s.GatewayAPI, ref)
 	case model.KindGateway:
 		return w.reconcileGateway(ctx, s, ref.ObjectName)
 	case model.KindListenerSet:
@@ -136,7 +135,7 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 		return
 	}
 	changes := model.Diff(w.last, s)
-	all := changes.LoadBalancing || w.forwards(w.last) != w.forwards(s) ||
+	all := changes.LoadBalancing || w.cfg.forwards(w.last) != w.cfg.forwards(s) ||
 		changes.Nodes && w.cfg.Proxies == model.ServiceName{}
 	for _, c := range changes.Services {
 		all = all || c.Name == w.cfg.Proxies
@@ -206,7 +205,7 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 	})
 }
 
-func (w *Writer) forwards(s *model.Snapshot) bool { return w.cfg.Forwards == nil || w.cfg.Forwards(s) }
+func (c Config) forwards(s *model.Snapshot) bool { return c.Forwards == nil || c.Forwards(s) }
 
 func texts[T fmt.Stringer](addrs []T) (all []string) {
 	for _, a := range addrs {
