@@ -159,7 +159,7 @@ var rules = []struct {
 		func(s source, imp string) bool {
 			return strings.HasPrefix(imp, "k8s.io/") &&
 				!within(s.pkg, "internal/source", "internal/statuswriter", "internal/cluster", "internal/cli/kubectl",
-					"internal/migrate", "test", "bench") && s.pkg != "internal/inspect/verify" &&
+					"internal/migrate", "internal/inspect/podexec", "test", "bench") && s.pkg != "internal/inspect/verify" &&
 				s.pkg != "internal/inspect/attempt/incluster" && s.pkg != "internal/inspect/installed"
 		},
 	},

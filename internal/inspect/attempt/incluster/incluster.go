@@ -7,12 +7,10 @@
 package incluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -20,12 +18,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/remotecommand"
 
 	"minato/internal/inspect/attempt"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/podexec"
 	"minato/internal/source/kube"
 )
 
@@ -156,34 +153,6 @@ func (p *prober) exec(ctx context.Context, pod *corev1.Pod, argv ...string) (str
 	if i < 0 {
 		return "", errors.New("no container runs")
 	}
-	url := p.api.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("exec").
-		VersionedParams(&corev1.PodExecOptions{Container: pod.Status.ContainerStatuses[i].Name, Command: argv, Stdout: true,
-			Stderr: true}, scheme.ParameterCodec).Timeout(0).URL()
-	stream := func(e remotecommand.Executor, err error) (string, error) {
-		if err != nil {
-			return "", err
-		}
-		var out, problem beginning
-		err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: &out, Stderr: &problem})
-		if ctx.Err() != nil {
-			return "", ctx.Err() // the streams may still write to the buffers
-		} else if err != nil {
-			return "", fmt.Errorf("%w: %s", err, problem.kept.String())
-		}
-		return out.kept.String(), nil
-	}
-	// Old API servers have no WebSockets, and some proxies in front of the API pass nothing else.
-	out, err := stream(remotecommand.NewWebSocketExecutor(p.rest, http.MethodGet, url.String()))
-	if err != nil {
-		return stream(remotecommand.NewSPDYExecutor(p.rest, http.MethodPost, url))
-	}
-	return out, nil
-}
-
-// beginning keeps the first maxOutput bytes that are written to it.
-type beginning struct{ kept bytes.Buffer }
-
-func (b *beginning) Write(p []byte) (int, error) {
-	b.kept.Write(p[:min(len(p), maxOutput-b.kept.Len())])
-	return len(p), nil
+	return podexec.Command{API: p.api, REST: p.rest, Namespace: pod.Namespace, Pod: pod.Name,
+		Container: pod.Status.ContainerStatuses[i].Name, Argv: argv}.Output(ctx, nil, maxOutput)
 }

@@ -1,0 +1,87 @@
+// Package podexec runs a command in a pod. The connection leads through the API server and the kubelet, so it depends
+// on no Service, and the API checks the user's rights.
+package podexec
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/remotecommand"
+	"k8s.io/client-go/util/exec"
+)
+
+// Command is a program in a container of a cluster.
+type Command struct {
+	API  kubernetes.Interface
+	REST *rest.Config // of API
+
+	Namespace, Pod, Container string
+	Argv                      []string
+}
+
+// Output runs the command, and returns the first limit bytes of its output. stdin may be nil. An error includes the
+// command's error output.
+func (c Command) Output(ctx context.Context, stdin []byte, limit int) (output string, err error) {
+	err = c.connect(ctx, stdin != nil, func(e remotecommand.Executor) error {
+		out, problem := &head{limit: limit}, &head{limit: limit}
+		streams := remotecommand.StreamOptions{Stdout: out, Stderr: problem}
+		if stdin != nil {
+			streams.Stdin = bytes.NewReader(stdin)
+		}
+		if err := e.StreamWithContext(ctx, streams); err != nil {
+			return cmp.Or(ctx.Err(), fmt.Errorf("%w%s", err, strings.TrimRight(": "+problem.String(), ": \n")))
+		}
+		output = out.String()
+		return nil
+	})
+	return output, err
+}
+
+// connect calls run for WebSockets, and then for SPDY if the command could not be run. Some proxies before the API
+// pass only WebSockets. Old API servers have none, and they need the verb get.
+func (c Command) connect(ctx context.Context, stdin bool, run func(remotecommand.Executor) error) error {
+	url := c.API.CoreV1().RESTClient().Post().Namespace(c.Namespace).Resource("pods").Name(c.Pod).SubResource("exec").
+		VersionedParams(&corev1.PodExecOptions{Container: c.Container, Command: c.Argv, Stdin: stdin, Stdout: true,
+			Stderr: true}, scheme.ParameterCodec).Timeout(0).URL()
+	e, err := remotecommand.NewWebSocketExecutor(c.REST, http.MethodGet, url.String())
+	if err == nil {
+		err = run(e)
+	}
+	if err == nil || ctx.Err() != nil || errors.As(err, new(exited)) || errors.As(err, new(exec.CodeExitError)) {
+		return err
+	}
+	if e, err = remotecommand.NewSPDYExecutor(c.REST, http.MethodPost, url); err != nil {
+		return err
+	}
+	return run(e)
+}
+
+// head keeps the first bytes that are written to it. A stream may still write after its context has ended.
+type head struct {
+	limit int
+	mu    sync.Mutex
+	text  []byte
+}
+
+func (h *head) Write(p []byte) (int, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.text = append(h.text, p[:min(len(p), h.limit-len(h.text))]...)
+	return len(p), nil
+}
+
+func (h *head) String() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return string(h.text)
+}
