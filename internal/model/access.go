@@ -48,6 +48,11 @@ func (s *Snapshot) FrontAdmits(front ServiceName, client netip.Addr) bool {
 		!slices.ContainsFunc(svc.SourceRanges, func(p netip.Prefix) bool { return p.Addr().Is6() == client.Is6() }) {
 		return true
 	}
+	return s.IsNodeOrPod(client)
+}
+
+// IsNodeOrPod reports whether a client has the address of a node, or one in a node's range for pods.
+func (s *Snapshot) IsNodeOrPod(client netip.Addr) bool {
 	for n := range s.Nodes() {
 		if slices.Contains(n.Addrs, client) || Within(n.PodCIDRs, client) {
 			return true

@@ -269,3 +269,11 @@ func HostnameCovers(outer, inner string) bool {
 	suffix, wildcard := strings.CutPrefix(outer, "*")
 	return outer == "" || outer == inner || wildcard && len(inner) > len(suffix) && strings.HasSuffix(inner, suffix)
 }
+
+// SplitHost divides the value of a Host header. An IPv6 address keeps its brackets.
+func SplitHost(host string) (name, port string) {
+	if colon := strings.LastIndexByte(host, ':'); colon >= 0 && !strings.HasSuffix(host, "]") {
+		return host[:colon], host[colon+1:]
+	}
+	return host, ""
+}

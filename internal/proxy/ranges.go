@@ -43,12 +43,7 @@ func (s *Server) admitsPeer(class string, peer netip.Addr) bool {
 
 // inCluster reports whether a peer is a node or a pod. Another node may have translated their connections.
 func (s *Server) inCluster(peer netip.Addr) bool {
-	for n := range s.newest.Load().Nodes() {
-		if slices.Contains(n.Addrs, peer) || model.Within(n.PodCIDRs, peer) {
-			return true
-		}
-	}
-	return slices.Contains(s.cfg.Addrs, peer)
+	return s.newest.Load().IsNodeOrPod(peer) || slices.Contains(s.cfg.Addrs, peer)
 }
 
 // translated reports whether this node has changed the destination of a connection, as it does for a Service.

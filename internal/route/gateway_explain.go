@@ -137,29 +137,17 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 func (e *GatewayExplanation) applyFilters(l *model.Listener, u *url.URL, path table.Path) {
 	policy := e.Rule.Spec.Policy
 	if policy.NewPath != nil {
-		e.Path = changedPath(e.Rule.Rule, policy.NewPath, path)
+		e.Path = e.Rule.ChangePath(path, policy.NewPath)
 	}
 	r := policy.Redirect
 	if r == nil || e.Rule.Spec.Problem != "" {
 		return
 	}
-	usual := map[string]uint16{"http": UsualPorts.HTTP, "https": UsualPorts.HTTPS}
-	scheme := cmp.Or(r.Scheme, strings.ToLower(string(l.Protocol)))
-	e.Location = scheme + "://" + cmp.Or(r.Host, table.Hostname(u.Host))
-	if port := cmp.Or(r.Port, usual[r.Scheme], l.Port); port != usual[scheme] {
-		e.Location += fmt.Sprint(":", port)
-	}
-	e.Location += changedPath(e.Rule.Rule, r.Path, path)
+	scheme := strings.ToLower(string(l.Protocol))
+	e.Location = e.Rule.RedirectURL(r, scheme, table.Hostname(u.Host), fmt.Sprint(l.Port), path)
 	if u.RawQuery != "" {
 		e.Location += "?" + u.RawQuery
 	}
-}
-
-func changedPath(r *table.Rule, c *model.PathChange, path table.Path) string {
-	if c == nil {
-		return path.Escaped
-	}
-	return r.ChangePath(path, c)
 }
 
 // whyNotRouted says why a rule of a route does not get a request. used may be nil.

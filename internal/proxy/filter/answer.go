@@ -1,9 +1,7 @@
 package filter
 
 import (
-	"cmp"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"minato/internal/model"
@@ -49,27 +47,8 @@ func giveAnswer(x *exchange) bool {
 
 // redirectAs answers with the address of the request, changed as a route wants it.
 func (x *exchange) redirectAs(r *model.Redirect) bool {
-	host, _ := message.SplitHost(x.host)
-	scheme, host, port, path := cmp.Or(r.Scheme, x.scheme), cmp.Or(r.Host, host), x.port, x.path.Escaped
-	if r.Port != 0 {
-		port = strconv.Itoa(int(r.Port))
-	} else if r.Scheme != "" {
-		port = usualPort(scheme)
-	}
-	if port != usualPort(scheme) {
-		host += ":" + port
-	}
-	if r.Path != nil {
-		path = x.rule.ChangePath(x.path, r.Path)
-	}
-	return x.redirect(r.Status, scheme+"://"+host+path+x.in.Query)
-}
-
-func usualPort(scheme string) string {
-	if scheme == "https" {
-		return "443"
-	}
-	return "80"
+	host, _ := model.SplitHost(x.host)
+	return x.redirect(r.Status, x.rule.RedirectURL(r, x.scheme, host, x.port, x.path)+x.in.Query)
 }
 
 // redirectToHTTPS answers requests without TLS for rules that want it.
@@ -77,7 +56,7 @@ func redirectToHTTPS(x *exchange) bool {
 	if x.scheme != "http" || !x.onlyHTTPS {
 		return false
 	}
-	host, _ := message.SplitHost(x.host)
+	host, _ := model.SplitHost(x.host)
 	if x.chain.Ports.HTTPS != route.UsualPorts.HTTPS || x.policy.Proxying.PortInRedirects {
 		host += ":" + x.chain.httpsPort
 	}

@@ -33,7 +33,7 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 	})
 	// The server gets the host by which the rule was found: "ADMIN.example.com." must not escape its rules.
 	host := table.Hostname(x.in.Host)
-	if _, port := message.SplitHost(x.in.Host); port != "" {
+	if _, port := model.SplitHost(x.in.Host); port != "" {
 		host += ":" + port
 	}
 	r := &message.Request{Method: x.in.Method, Host: host, Path: f.Prefix + x.path.Escaped, Query: x.in.Query,

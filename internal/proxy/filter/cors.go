@@ -8,6 +8,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
+	"minato/internal/route/table"
 )
 
 // answerPreflight answers a browser that asks whether it may send a request. As with ingress-nginx, it comes before
@@ -121,8 +122,8 @@ func coversOrigin(pattern, origin string) bool {
 	}
 	split := func(address string) (scheme, host, port string) {
 		scheme, host, _ = strings.Cut(strings.ToLower(address), "://")
-		if host, port = message.SplitHost(host); port == "" {
-			port = usualPort(scheme)
+		if host, port = model.SplitHost(host); port == "" {
+			port = table.UsualPort(scheme)
 		}
 		return scheme, host, port
 	}

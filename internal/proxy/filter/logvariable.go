@@ -55,10 +55,6 @@ func (r *report) logValue(name string) string {
 		return in.Method + " " + in.Target + " " + in.Protocol
 	case "request_uri": // as the client has written it
 		return in.Path + in.Query
-	case "document_uri":
-		return r.logValue("uri")
-	case "server_protocol":
-		return in.Protocol
 	case "server_name":
 		return r.serverName()
 	case "scheme": // of the connection, whatever a proxy in front says
@@ -66,10 +62,6 @@ func (r *report) logValue(name string) string {
 			return "https"
 		}
 		return "http"
-	case "content_length", "content_type":
-		return in.Header.Get(strings.ReplaceAll(name, "_", "-"))
-	case "realip_remote_addr":
-		return in.Conn.PeerText
 	case "proxy_protocol_addr":
 		if r.class.Edge.ProxyProtocol {
 			return in.Conn.PeerText

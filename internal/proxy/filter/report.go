@@ -121,14 +121,7 @@ func (r *report) upstreamName() string {
 	case r.failure != 0:
 		return "custom-default-backend-" + r.rule.ErrorPool.Service.Namespace + "-" + r.rule.ErrorPool.Service.Name
 	}
-	return upstreamNameOf(r.rule.Pool())
-}
-
-func upstreamNameOf(p table.PoolName) string {
-	if p.Service.Name == "" {
-		return ""
-	}
-	return p.Service.Namespace + "-" + p.Service.Name + "-" + p.ServicePort()
+	return r.rule.Pool().UpstreamName()
 }
 
 // canary returns the name of the canary's backends if they have got the request.
@@ -137,7 +130,7 @@ func (r *report) canary() string {
 		return ""
 	}
 	if p := r.rule.Backends[1].Pool; p != r.rule.Pool() && r.routes.Pools.Get(p) == r.pool {
-		return upstreamNameOf(p)
+		return p.UpstreamName()
 	}
 	return ""
 }

@@ -63,13 +63,11 @@ func repeats(h message.Header) bool {
 
 // parsePath first adds the escapes that a client has left out, and changes no other.
 func parsePath(written string) (table.Path, error) {
-	for _, c := range []byte(written) {
-		if c <= '#' && c != '!' || c >= '{' && c != '~' || c == '<' || c == '>' || c == '?' || c == '^' || c == '`' {
-			if _, err := url.PathUnescape(written); err != nil {
-				return table.Path{}, err
-			}
-			return table.ParsePath(table.Escape(written))
+	if table.LacksEscapes(written) {
+		if _, err := url.PathUnescape(written); err != nil {
+			return table.Path{}, err
 		}
+		written = table.Escape(written)
 	}
 	return table.ParsePath(written)
 }

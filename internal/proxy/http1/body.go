@@ -100,7 +100,7 @@ func (b *body) nextChunk() error {
 	if !has {
 		digits = strings.TrimRight(digits, " \t")
 	}
-	size, ok := number(digits, 16)
+	size, ok := message.ParseNumber(digits, 16)
 	b.extensions += max(0, len(line)-16)
 	if !crlf || !ok || len(digits) > 16 || !isText(extension) || len(raw) >= maxChunkLine ||
 		b.extensions > maxExtensions {

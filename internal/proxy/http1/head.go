@@ -182,12 +182,6 @@ func isWord(s string) bool {
 	return true
 }
 
-// number reads digits and nothing else: no sign, no list, no underscore.
-func number(s string, base int) (int64, bool) {
-	n, err := strconv.ParseUint(s, base, 63)
-	return int64(n), err == nil
-}
-
 // persists reports whether the sender of a message keeps its connection open afterwards.
 func persists(protocol string, h message.Header) bool {
 	return !h.Lists("Connection", "close") && (protocol != http10 || h.Lists("Connection", "keep-alive"))

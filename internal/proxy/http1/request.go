@@ -128,7 +128,7 @@ func checkEscapes(path string) error {
 		if !escaped {
 			return nil
 		}
-		if _, ok := number(rest[:min(2, len(rest))], 16); !ok || len(rest) < 2 {
+		if _, ok := message.ParseNumber(rest[:min(2, len(rest))], 16); !ok || len(rest) < 2 {
 			return errMalformed
 		}
 		path = rest
@@ -163,7 +163,7 @@ func (x *exchange) readFields() error {
 			}
 			continue
 		case f.Is("Content-Length"):
-			r.Body.Length, ok = number(f.Value, 10)
+			r.Body.Length, ok = message.ParseNumber(f.Value, 10)
 			framings++
 		case f.Is("Transfer-Encoding"):
 			r.Body.Length, ok = message.Unknown, r.Protocol == http11 && message.Field{Name: f.Value}.Is("chunked")

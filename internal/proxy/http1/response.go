@@ -45,7 +45,7 @@ func (x *call) readHead(res *message.Response) (protocol string, err error) {
 	}
 	protocol, line, _ = strings.Cut(line, " ")
 	code, reason, _ := strings.Cut(strings.TrimLeft(line, " "), " ")
-	status, ok := number(code, 10)
+	status, ok := message.ParseNumber(code, 10)
 	if protocol != http11 && protocol != http10 || !ok || len(code) != 3 || status < 100 || !isText(reason) {
 		return "", errMalformed
 	}
@@ -78,7 +78,7 @@ func framing(protocol string, h message.Header) (length int64, chunked, ok bool)
 	for _, f := range h {
 		switch {
 		case f.Is("Content-Length"):
-			if length, ok = number(f.Value, 10); !ok || digits != "" && f.Value != digits {
+			if length, ok = message.ParseNumber(f.Value, 10); !ok || digits != "" && f.Value != digits {
 				return 0, false, false
 			}
 			digits = f.Value
@@ -115,8 +115,7 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 }
 
 func (x *call) openTunnel(req *message.Request, res *message.Response) error {
-	res.Upgrade = res.Header.Upgrade()
-	if req.Upgrade == "" || !strings.EqualFold(res.Upgrade, req.Upgrade) || !x.upload.succeeds() {
+	if !res.AcceptSwitch(req) || !x.upload.succeeds() {
 		return message.ErrSwitch
 	}
 	x.conn.socket.Release()

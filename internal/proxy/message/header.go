@@ -4,6 +4,7 @@ import (
 	"iter"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -190,4 +191,10 @@ func (n *Names) Has(name string) bool {
 		}
 	}
 	return false
+}
+
+// ParseNumber reads digits and nothing else: no sign, no list, no underscore.
+func ParseNumber(s string, base int) (int64, bool) {
+	n, err := strconv.ParseUint(s, base, 63)
+	return int64(n), err == nil
 }

@@ -5,12 +5,14 @@ import (
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
+
+	"minato/internal/model"
 )
 
 // ValidHost accepts a name or an address in brackets, with or without a port. Rules ignore the port, but backends get
 // it and make links with it.
 func ValidHost(host string) bool {
-	name, port := SplitHost(host)
+	name, port := model.SplitHost(host)
 	if port != "" {
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 			return false
@@ -22,12 +24,4 @@ func ValidHost(host string) bool {
 	}
 	return name != "" && name != "." && httpguts.ValidHostHeader(name) && !strings.ContainsAny(name, special) &&
 		!strings.Contains(name, "..")
-}
-
-// SplitHost divides the value of Host. An IPv6 address keeps its brackets.
-func SplitHost(host string) (name, port string) {
-	if colon := strings.LastIndexByte(host, ':'); colon >= 0 && !strings.HasSuffix(host, "]") {
-		return host[:colon], host[colon+1:]
-	}
-	return host, ""
 }

@@ -69,6 +69,12 @@ var ErrFraming = errors.New("ambiguous message framing")
 // ErrSwitch says that a backend has answered with status 101, and the client has not asked for that protocol.
 var ErrSwitch = errors.New("the backend has switched to another protocol than was asked for")
 
+// AcceptSwitch sets Upgrade in a response with status 101, and reports whether the request has asked for that protocol.
+func (r *Response) AcceptSwitch(req *Request) bool {
+	r.Upgrade = r.Header.Upgrade()
+	return req.Upgrade != "" && strings.EqualFold(r.Upgrade, req.Upgrade)
+}
+
 // The limits of both engines.
 const (
 	MaxRequestHead  = 36 << 10 // bytes of the request line and the header

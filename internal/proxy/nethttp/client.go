@@ -73,9 +73,8 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	*res = message.Response{Status: in.StatusCode, Header: appendHeader(res.Header, in.Header),
 		Body: message.Body{Length: in.ContentLength, Stream: &responseBody{response: in}}}
 	if in.StatusCode == http.StatusSwitchingProtocols {
-		res.Upgrade = res.Header.Upgrade()
 		switched, ok := in.Body.(io.ReadWriter)
-		if !ok || req.Upgrade == "" || !strings.EqualFold(res.Upgrade, req.Upgrade) {
+		if !ok || !res.AcceptSwitch(req) {
 			res.Body.Close()
 			*res = message.Response{Header: res.Header.Reset()}
 			return message.ErrSwitch

@@ -2,7 +2,6 @@ package nethttp
 
 import (
 	"bytes"
-	"strconv"
 
 	"minato/internal/proxy/message"
 )
@@ -95,7 +94,7 @@ func (f *framing) endLine(line []byte) bool {
 		return f.header(text)
 	case chunkSize:
 		size, _, _ := bytes.Cut(text, []byte(";"))
-		n, ok := number(string(bytes.TrimRight(size, " \t")), 16)
+		n, ok := message.ParseNumber(string(bytes.TrimRight(size, " \t")), 16)
 		if f.left, f.state = n, inChunk; n == 0 {
 			f.state = trailerLine
 		}
@@ -132,7 +131,7 @@ func (f *framing) header(line []byte) bool {
 	value = bytes.Trim(value, " ") // a tab is valid too, but nginx and others take it for a part of the value
 	switch {
 	case bytes.EqualFold(name, []byte("Content-Length")):
-		n, ok := number(string(value), 10)
+		n, ok := message.ParseNumber(string(value), 10)
 		if !ok || f.length || f.chunked {
 			return false
 		}
@@ -147,14 +146,3 @@ func (f *framing) header(line []byte) bool {
 }
 
 func folded(line []byte) bool { return len(line) > 0 && (line[0] == ' ' || line[0] == '\t') }
-
-// number reads digits and nothing else: no sign, no list, no underscore.
-func number(s string, base int) (int64, bool) {
-	for _, c := range []byte(s) {
-		if !('0' <= c && c <= '9' || base == 16 && ('a' <= c|0x20 && c|0x20 <= 'f')) {
-			return 0, false
-		}
-	}
-	n, err := strconv.ParseInt(s, base, 64)
-	return n, err == nil
-}

@@ -132,6 +132,14 @@ type PoolName struct {
 	TargetPorts     bool // the port may also be a targetPort; the first one of the Service that fits counts
 }
 
+// UpstreamName returns the name that ingress-nginx gives to the pool; empty if it has no Service.
+func (n PoolName) UpstreamName() string {
+	if n.Service.Name == "" {
+		return ""
+	}
+	return n.Service.Namespace + "-" + n.Service.Name + "-" + n.ServicePort()
+}
+
 // IsZero reports whether n names no pool.
 func (n PoolName) IsZero() bool { return n == PoolName{} }
 

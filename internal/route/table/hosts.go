@@ -3,6 +3,8 @@ package table
 import (
 	"iter"
 	"strings"
+
+	"minato/internal/model"
 )
 
 // Pattern stands for one or more host names.
@@ -100,10 +102,7 @@ func afterLabel(name string) string {
 // Hostname returns the host of a Host header as rules write it: in lower case, without port and final dot.
 func Hostname(header string) string {
 	if !plainHost(header) {
-		header = strings.ToLower(header)
-		if i := strings.LastIndexByte(header, ':'); i >= 0 && strings.IndexByte(header[i:], ']') < 0 {
-			header = header[:i]
-		}
+		header, _ = model.SplitHost(strings.ToLower(header))
 		header = strings.TrimSuffix(header, ".")
 	}
 	return header

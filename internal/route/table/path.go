@@ -170,13 +170,30 @@ func Escape(match string) string {
 	if _, err := url.PathUnescape(match); err != nil {
 		match = strings.ReplaceAll(match, "%", "%25")
 	}
+	if !LacksEscapes(match) {
+		return match
+	}
 	var b strings.Builder
 	for i := range len(match) {
-		if c := match[i]; c > ' ' && c < 0x7f && !strings.ContainsRune("\"#<>?^`{|}", rune(c)) {
+		if c := match[i]; !needsEscape(c) {
 			b.WriteByte(c)
 		} else {
 			fmt.Fprintf(&b, "%%%02X", c)
 		}
 	}
 	return b.String()
+}
+
+// LacksEscapes reports whether a path has a byte that a request must not contain unescaped.
+func LacksEscapes(path string) bool {
+	for i := range len(path) {
+		if needsEscape(path[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+func needsEscape(c byte) bool {
+	return c <= '#' && c != '!' || c >= '{' && c != '~' || c == '<' || c == '>' || c == '?' || c == '^' || c == '`'
 }

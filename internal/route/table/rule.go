@@ -3,6 +3,7 @@ package table
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"minato/internal/model"
@@ -94,15 +95,13 @@ func (r *Rule) Value(name string) (value string, ok bool) {
 		return r.Written, true
 	case "service_name":
 		return r.Pool().Service.Name, true
-	case "service_port", "proxy_host", "proxy_upstream_name":
-		pool := r.Pool()
-		if pool.IsZero() {
-			return "", true
+	case "service_port":
+		if pool := r.Pool(); !pool.IsZero() {
+			value = pool.ServicePort()
 		}
-		if name == "service_port" {
-			return pool.ServicePort(), true
-		}
-		return pool.Service.Namespace + "-" + pool.Service.Name + "-" + pool.ServicePort(), true
+		return value, true
+	case "proxy_host", "proxy_upstream_name":
+		return r.Pool().UpstreamName(), true
 	}
 	return "", false
 }
@@ -153,6 +152,31 @@ func groupOf(groups []string, number string) string {
 		return groups[n]
 	}
 	return ""
+}
+
+// RedirectURL returns the address, without a query, to which a redirect of the rule sends a request.
+func (r *Rule) RedirectURL(to *model.Redirect, scheme, host, port string, path Path) string {
+	scheme, host = cmp.Or(to.Scheme, scheme), cmp.Or(to.Host, host)
+	if to.Port != 0 {
+		port = strconv.Itoa(int(to.Port))
+	} else if to.Scheme != "" {
+		port = UsualPort(scheme)
+	}
+	if port != UsualPort(scheme) {
+		host += ":" + port
+	}
+	if to.Path != nil {
+		path.Escaped = r.ChangePath(path, to.Path)
+	}
+	return scheme + "://" + host + path.Escaped
+}
+
+// UsualPort returns the port that a URL with this scheme leaves out.
+func UsualPort(scheme string) string {
+	if scheme == "https" {
+		return "443"
+	}
+	return "80"
 }
 
 // ChangePath returns the escaped path that a change makes of the path of a request for the rule.
