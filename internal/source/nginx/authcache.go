@@ -40,7 +40,7 @@ func cacheTimes(entry string) (all []model.CacheTime, ok bool) {
 	if m == nil {
 		return nil, false
 	}
-	valid, ok := parseTimeSpan(m[2])
+	valid, _, ok := parseTimeSpan(m[2])
 	for word := range strings.FieldsSeq(cmp.Or(m[1], "200 301 302")) {
 		status, _ := strconv.Atoi(word) // 0 for "any"
 		all = append(all, model.CacheTime{Status: status, Time: valid})

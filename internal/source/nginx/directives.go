@@ -301,20 +301,30 @@ const day, longestTime = 24 * time.Hour, 100 * 365 * 24 * time.Hour
 var timeUnits = map[string]time.Duration{"y": 365 * day, "M": 30 * day, "w": 7 * day, "d": day, "h": time.Hour,
 	"m": time.Minute, "s": time.Second, "": time.Second, "ms": time.Millisecond}
 
-var timePart = regexp.MustCompile(`^(\d{1,9})(ms|[yMwdhms]|$) *`)
+var timePart = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
 
-// parseTime reads a time as nginx writes it, such as "1h 30m".
-func parseTime(text string) (sum time.Duration, err error) {
-	for first := true; first || text != ""; first = false {
+// parseTimeSpan reads a time as nginx writes it, such as "1h 30m". A time beyond longestTime is clamped.
+func parseTimeSpan(text string) (sum time.Duration, clamped, ok bool) {
+	for text != "" {
 		m := timePart.FindStringSubmatch(text)
 		if m == nil {
-			return 0, errArguments
+			return 0, false, false
 		}
-		n, _ := strconv.Atoi(m[1]) // it has at most nine digits
-		if time.Duration(n) > (longestTime-sum)/timeUnits[m[2]] {
-			return 0, errArguments
+		n, _ := strconv.ParseInt(m[1], 10, 64) // it has ten digits at most
+		if unit := timeUnits[m[2]]; time.Duration(n) > (longestTime-sum)/unit {
+			sum, clamped = longestTime, true
+		} else {
+			sum += time.Duration(n) * unit
 		}
-		sum, text = sum+time.Duration(n)*timeUnits[m[2]], text[len(m[0]):]
+		text, ok = text[len(m[0]):], true
 	}
-	return sum, nil
+	return sum, clamped, ok
+}
+
+// parseTime reads the time of a directive, and refuses one that is too long.
+func parseTime(text string) (time.Duration, error) {
+	if d, clamped, ok := parseTimeSpan(text); ok && !clamped {
+		return d, nil
+	}
+	return 0, errArguments
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -109,26 +108,10 @@ func (r *reader) timeSpan(name string, otherwise time.Duration) time.Duration {
 	if r.text(name) == "" {
 		return otherwise
 	}
-	d, ok := parseTimeSpan(r.text(name))
+	d, _, ok := parseTimeSpan(r.text(name))
 	if !ok {
 		r.problem(name, `write a time like "600s" or "1h"`)
 		return otherwise
 	}
 	return d
-}
-
-var timeSpanPart = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
-
-// parseTimeSpan reads a time as nginx does: numbers with units, of which that for seconds may be missing at the end.
-func parseTimeSpan(text string) (sum time.Duration, ok bool) {
-	for text != "" {
-		m := timeSpanPart.FindStringSubmatch(text)
-		if m == nil {
-			return 0, false
-		}
-		n, _ := strconv.ParseInt(m[1], 10, 64) // it has ten digits at most
-		sum = min(sum+min(time.Duration(n), longestTime/timeUnits[m[2]])*timeUnits[m[2]], longestTime)
-		text, ok = text[len(m[0]):], true
-	}
-	return sum, ok
 }
