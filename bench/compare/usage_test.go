@@ -45,30 +45,26 @@ func (c cpuClock) read(t *testing.T) (sum time.Duration) {
 // worker of nginx shares with its master only once.
 func (r *running) proportionalKB(t *testing.T, field string) (sum float64) {
 	for pid := range r.processes() {
-		text, err := os.ReadFile("/proc/" + pid + "/smaps_rollup")
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, value, _ := strings.Cut(string(text), "\n"+field+":")
-		var kB float64
-		if _, err := fmt.Sscan(value, &kB); err != nil {
-			t.Fatalf("read %s of process %s: %v", field, pid, err)
-		}
-		sum += kB
+		sum += fieldKB(t, "/proc/"+pid+"/smaps_rollup", field)
 	}
 	return sum
 }
 
 // statusMB reads a field of the status file of the peer's first process, such as VmHWM.
 func (r *running) statusMB(t *testing.T, field string) float64 {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.pid))
+	return fieldKB(t, fmt.Sprintf("/proc/%d/status", r.pid), field) / 1024
+}
+
+// fieldKB reads a line such as "Pss: 12 kB" from a file of /proc.
+func fieldKB(t *testing.T, file, field string) float64 {
+	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, value, _ := strings.Cut(string(text), "\n"+field+":")
 	var kB float64
 	if _, err := fmt.Sscan(value, &kB); err != nil {
-		t.Fatalf("read %s of process %d: %v", field, r.pid, err)
+		t.Fatalf("read %s in %s: %v", field, file, err)
 	}
-	return kB / 1024
+	return kB
 }

@@ -15,7 +15,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"minato/internal/cluster/gatewayapi/bundle"
 	"minato/internal/model"
 )
 
@@ -28,7 +27,7 @@ type gatewayClass struct {
 
 func defaultClass(version string) *gatewayClass {
 	return &gatewayClass{
-		TypeMeta:   metav1.TypeMeta{APIVersion: bundle.Group + "/" + version, Kind: "GatewayClass"},
+		TypeMeta:   metav1.TypeMeta{APIVersion: model.GatewayGroup + "/" + version, Kind: "GatewayClass"},
 		ObjectMeta: metav1.ObjectMeta{Name: model.DefaultGatewayClass},
 		Spec:       gatewayv1.GatewayClassSpec{ControllerName: model.GatewayController},
 	}
@@ -65,7 +64,7 @@ func FollowDefinitions(ctx context.Context, crds cache.SharedInformer, api rest.
 }
 
 func definesClasses(crd *apiextensionsv1.CustomResourceDefinition) bool {
-	return crd.Name == classes+"."+bundle.Group && apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
+	return crd.Name == classes+"."+model.GatewayGroup && apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
 }
 
 func createClass(ctx context.Context, api rest.Interface, crd *apiextensionsv1.CustomResourceDefinition) error {
@@ -77,7 +76,7 @@ func createClass(ctx context.Context, api rest.Interface, crd *apiextensionsv1.C
 	if err != nil {
 		return err
 	}
-	err = api.Post().AbsPath("/apis", bundle.Group, version, classes).SetHeader("Content-Type", "application/json").
+	err = api.Post().AbsPath("/apis", model.GatewayGroup, version, classes).SetHeader("Content-Type", "application/json").
 		Param("fieldManager", fieldManager).Timeout(time.Minute).Body(body).Do(ctx).Error()
 	if apierrors.IsAlreadyExists(err) {
 		return nil

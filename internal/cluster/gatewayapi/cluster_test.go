@@ -23,6 +23,7 @@ import (
 	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/gatewayapi"
 	"minato/internal/cluster/gatewayapi/bundle"
+	"minato/internal/model"
 )
 
 const (
@@ -86,16 +87,16 @@ func (c *cluster) apply(channel, plural string) {
 	c.t.Helper()
 	dir, err := bundle.Dir(channel)
 	check(c.t, err)
-	manifest, err := os.ReadFile(filepath.Join(dir, bundle.Group+"_"+plural+".yaml"))
+	manifest, err := os.ReadFile(filepath.Join(dir, model.GatewayGroup+"_"+plural+".yaml"))
 	check(c.t, err)
-	_, err = c.crds.Patch(c.t.Context(), plural+"."+bundle.Group, types.ApplyPatchType, manifest,
+	_, err = c.crds.Patch(c.t.Context(), plural+"."+model.GatewayGroup, types.ApplyPatchType, manifest,
 		metav1.PatchOptions{FieldManager: "kubectl"})
 	check(c.t, err)
 }
 
 func (c *cluster) patch(plural, patch string) {
 	c.t.Helper()
-	_, err := c.crds.Patch(c.t.Context(), plural+"."+bundle.Group, types.MergePatchType, []byte(patch),
+	_, err := c.crds.Patch(c.t.Context(), plural+"."+model.GatewayGroup, types.MergePatchType, []byte(patch),
 		metav1.PatchOptions{FieldManager: "kubectl-edit"})
 	check(c.t, err)
 }

@@ -18,7 +18,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"sigs.k8s.io/gateway-api/pkg/consts"
 
-	"minato/internal/cluster/gatewayapi/bundle"
 	"minato/internal/model"
 )
 
@@ -140,7 +139,7 @@ func (s *store) definitionKey(name string) string {
 	return path.Join(s.prefix, "apiextensions.k8s.io/customresourcedefinitions", name)
 }
 
-func (s *store) objectKey(name string) string { return path.Join(s.prefix, bundle.Group, name) }
+func (s *store) objectKey(name string) string { return path.Join(s.prefix, model.GatewayGroup, name) }
 
 func (s *store) classKey() string { return s.objectKey(classes + "/" + model.DefaultGatewayClass) }
 
@@ -151,7 +150,7 @@ func (s *store) read(ctx context.Context) error {
 	}
 	s.definitions = map[string]*definition{}
 	for _, kv := range keys.Kvs {
-		if plural, group, _ := strings.Cut(path.Base(string(kv.Key)), "."); group == bundle.Group {
+		if plural, group, _ := strings.Cut(path.Base(string(kv.Key)), "."); group == model.GatewayGroup {
 			if s.definitions[plural], err = get[definition](ctx, s.kv, string(kv.Key)); err != nil {
 				return err
 			}

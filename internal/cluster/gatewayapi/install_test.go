@@ -14,7 +14,7 @@ import (
 
 	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/gatewayapi"
-	"minato/internal/cluster/gatewayapi/bundle"
+	"minato/internal/model"
 )
 
 func TestClusterOfAnEarlierReleaseGetsTheCRDsAndTheClass(t *testing.T) {
@@ -104,7 +104,7 @@ func TestDeletedObjectsReturnAtTheNextStartUnlessTheUserHasOwnCRDs(t *testing.T)
 	c := newCluster(t)
 	remove := func() {
 		check(t, c.api.Delete().AbsPath(classPath).Do(t.Context()).Error())
-		check(t, c.crds.Delete(t.Context(), "udproutes."+bundle.Group, metav1.DeleteOptions{}))
+		check(t, c.crds.Delete(t.Context(), "udproutes."+model.GatewayGroup, metav1.DeleteOptions{}))
 		apiservertest.Eventually(t, func(context.Context) string { return c.definitions()["udproutes"].Name })
 	}
 	c.start(current(t))

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 )
 
@@ -97,7 +98,7 @@ func (h *host) uplink(ipv6 bool) netlink.Link {
 
 // linkWith returns the link that has an address, or nil.
 func (h *host) linkWith(addr netip.Addr) (netlink.Link, error) {
-	all, err := list(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlinkFamily(addr.Is6())) })
+	all, err := netns.Dump(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlinkFamily(addr.Is6())) })
 	if i := slices.IndexFunc(all, func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) }); i >= 0 {
 		return h.LinkByIndex(all[i].LinkIndex)
 	}

@@ -57,7 +57,7 @@ type defaultRoute struct {
 // defaultRoutes returns the default routes of the main table, the preferred one first. Those of a VPN are usually in a
 // table of its own, or use a link that is not Ethernet.
 func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
-	routes, err := list(func() ([]netlink.Route, error) {
+	routes, err := netns.Dump(func() ([]netlink.Route, error) {
 		return s.RouteListFiltered(netlinkFamily(ipv6), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 		if a.Flags&net.FlagUp == 0 {
 			continue
 		}
-		addrs, err := list(func() ([]netlink.Addr, error) { return s.AddrList(l, netlinkFamily(ipv6)) })
+		addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlinkFamily(ipv6)) })
 		if err != nil {
 			return m, fmt.Errorf("list addresses of %s in %s: %w", a.Name, s.ns, err)
 		}

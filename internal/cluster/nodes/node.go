@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 )
 
@@ -121,7 +122,7 @@ func isPodRoute(r netlink.Route) bool {
 func (n *node) repairPodRoutes() error {
 	var wanted []netlink.Route
 	for i, f := range n.families {
-		known, err := list(func() ([]netlink.Neigh, error) { return n.NeighList(0, netlinkFamily(f.ipv6())) })
+		known, err := netns.Dump(func() ([]netlink.Neigh, error) { return n.NeighList(0, netlinkFamily(f.ipv6())) })
 		if err != nil {
 			return fmt.Errorf("list neighbours in %s: %w", n.ns, err)
 		}

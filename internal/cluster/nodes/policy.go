@@ -10,6 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/netns"
 )
 
 // A VPN may add a policy rule that sends everything to a table of its own, before the main table is read. While there
@@ -45,7 +47,7 @@ func (h *host) removePolicy() error {
 }
 
 func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
-	rules, err := list(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
+	rules, err := netns.Dump(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) { // a kernel without policy routing
 		return nil
 	}

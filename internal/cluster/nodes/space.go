@@ -68,7 +68,7 @@ func (s *space) Close() {
 }
 
 func (s *space) links() ([]netlink.Link, error) {
-	all, err := list(s.LinkList)
+	all, err := netns.Dump(s.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links in %s: %w", s.ns, err)
 	}
@@ -183,7 +183,7 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 }
 
 func (s *space) addresses(l netlink.Link) (all []netip.Prefix, err error) {
-	have, err := list(func() ([]netlink.Addr, error) { return s.AddrList(l, netlink.FAMILY_ALL) })
+	have, err := netns.Dump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses of %s in %s: %w", l.Attrs().Name, s.ns, err)
 	}
@@ -229,7 +229,7 @@ func (s *space) routes() ([]netlink.Route, error) {
 // routesBy lists the routes of both families that match a filter.
 func (s *space) routesBy(filter *netlink.Route, mask uint64) (all []netlink.Route, err error) {
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		some, err := list(func() ([]netlink.Route, error) { return s.RouteListFiltered(family, filter, mask) })
+		some, err := netns.Dump(func() ([]netlink.Route, error) { return s.RouteListFiltered(family, filter, mask) })
 		if err != nil {
 			return nil, fmt.Errorf("list routes in %s: %w", s.ns, err)
 		}
@@ -267,16 +267,6 @@ func netlinkFamily(ipv6 bool) int {
 		return netlink.FAMILY_V6
 	}
 	return netlink.FAMILY_V4
-}
-
-// list repeats a dump that was interrupted by a concurrent change.
-func list[T any](dump func() ([]T, error)) (all []T, err error) {
-	for range 10 {
-		if all, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return all, err
-		}
-	}
-	return all, err
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {

@@ -13,14 +13,11 @@ import (
 	"strings"
 
 	"sigs.k8s.io/yaml"
+
+	"minato/internal/model"
 )
 
-const (
-	// Group is the API group of the CRDs.
-	Group = "gateway.networking.k8s.io"
-
-	module = "sigs.k8s.io/gateway-api"
-)
+const module = "sigs.k8s.io/gateway-api"
 
 //go:embed data
 var data embed.FS
@@ -45,10 +42,10 @@ func Dir(channel string) (string, error) {
 	return filepath.Join(strings.TrimSpace(string(out)), "config", "crd", channel), nil
 }
 
-// Pack returns the CRDs of Group in dir as a compressed stream of JSON objects. It leaves out upstream's admission
+// Pack returns the CRDs in dir as a compressed stream of JSON objects. It leaves out upstream's admission
 // policy, which would forbid users to install an older version.
 func Pack(dir string) ([]byte, error) {
-	files, _ := filepath.Glob(filepath.Join(dir, Group+"_*.yaml"))
+	files, _ := filepath.Glob(filepath.Join(dir, model.GatewayGroup+"_*.yaml"))
 	var objects []byte
 	for _, file := range files {
 		text, err := os.ReadFile(file)
@@ -64,7 +61,7 @@ func Pack(dir string) ([]byte, error) {
 		}
 	}
 	if len(objects) == 0 {
-		return nil, fmt.Errorf("%s has no CRDs of %s", dir, Group)
+		return nil, fmt.Errorf("%s has no CRDs of %s", dir, model.GatewayGroup)
 	}
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)

@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/loadbalancer/announce/bfd"
 	"minato/internal/model"
+	"minato/internal/sys/netns"
 )
 
 const dialTimeout = 5 * time.Second
@@ -53,11 +54,7 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 		}
 		defer probe.Close()
 		p.local = probe.LocalAddr().(*net.UDPAddr).AddrPort().Addr().WithZone("").Unmap()
-		for range 10 { // the links of pods come and go all the time, and the list may then lack an address
-			if addrs, err = netlink.AddrList(nil, netlink.FAMILY_ALL); !errors.Is(err, netlink.ErrDumpInterrupted) {
-				break
-			}
-		}
+		addrs, err = netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 		return err
 	})
 	if errors.Is(err, unix.EADDRNOTAVAIL) && s.Source.IsValid() {
