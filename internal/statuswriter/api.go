@@ -2,15 +2,11 @@ package statuswriter
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
@@ -20,6 +16,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/model"
 	"minato/internal/source/trial"
+	"minato/internal/statuswriter/events"
 	"minato/internal/sys/guard"
 )
 
@@ -41,7 +38,7 @@ type API struct {
 }
 
 // RecordTo makes an EventRecorder that sends Events to the API, until stop is called.
-func RecordTo(client kubernetes.Interface) (events record.EventRecorder, stop func()) {
+func RecordTo(client kubernetes.Interface) (recorder record.EventRecorder, stop func()) {
 	b := record.NewBroadcaster()
 	b.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
 	return b.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "minato"}), b.Shutdown
@@ -86,47 +83,9 @@ func (a API) Follow(ctx context.Context, woken <-chan struct{},
 	}
 }
 
-// service reads a Service, because an Event needs the object that exists now. It returns nil if there is none.
-func (a API) service(ctx context.Context, n model.ServiceName) (*corev1.Service, error) {
-	svc, err := a.Client.CoreV1().Services(n.Namespace).Get(ctx, n.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read Service %s: %w", n, err)
-	}
-	return svc, nil
-}
-
-// problems remembers since when each problem lasts. Its time is zero after an Event about it. So every problem is
-// reported once, and not if it goes away soon, as when a file that is applied has an Ingress before its Service.
-type problems[P comparable] map[P]time.Time
-
-func (all problems[P]) add(p P, since time.Time) {
-	if _, known := all[p]; !known {
-		all[p] = since
-	}
-}
-
-// removeIf forgets problems, so that they are reported again if they come back.
-func (all problems[P]) removeIf(gone func(P) bool) {
-	maps.DeleteFunc(all, func(p P, _ time.Time) bool { return gone(p) })
-}
-
-// lasting returns the problems to report: those that have lasted for a while. again is the time until the next one is
-// due.
-func (all problems[P]) lasting(while time.Duration) (due []P, again time.Duration) {
-	for p, since := range all {
-		if since.IsZero() {
-			continue
-		}
-		if left := while - time.Since(since); left > 0 {
-			again = earlier(again, left)
-		} else {
-			due = append(due, p)
-		}
-	}
-	return due, again
+// newRecorder makes the recorder for the problems that one writer finds. onDue may be nil.
+func (a API) newRecorder(onDue func(model.ConfigObject, events.Problem)) *events.Recorder {
+	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnDue: onDue})
 }
 
 // earlier returns the shorter of two waits, of which 0 means "no wait".
@@ -135,11 +94,4 @@ func earlier(a, b time.Duration) time.Duration {
 		return b
 	}
 	return a
-}
-
-// reported records that there was an Event about a problem, if it still lasts.
-func (all problems[P]) reported(p P) {
-	if _, known := all[p]; known {
-		all[p] = time.Time{}
-	}
 }

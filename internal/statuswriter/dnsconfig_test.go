@@ -3,13 +3,13 @@ package statuswriter
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"strings"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/tools/record"
 
@@ -19,33 +19,22 @@ import (
 
 func TestAnEventIsOnTheConfigMapThatHasTheLine(t *testing.T) {
 	w := DNSConfigWriter{
-		API: API{Client: fake.NewClientset(
-			&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "coredns", UID: "main"}},
-			&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "coredns-custom", UID: "custom"}})},
 		Check: func(*model.DNSConfig) []model.DNSProblem {
 			return []model.DNSProblem{{File: "a.server", Text: "one"}, {File: "Corefile", Text: "two"},
 				{File: "NodeHosts", Text: "three"}}
 		},
 	}
-	recorder := &objects{}
-	w.Events = recorder
-	if err := w.report(t.Context(),
-		&model.DNSConfig{Maps: map[string]string{"a.server": "coredns-custom", "NodeHosts": "coredns"}}); err != nil {
-		t.Fatal(err)
+	on := map[string]string{}
+	for o, all := range w.problems(
+		&model.DNSConfig{Maps: map[string]string{"a.server": "coredns-custom", "NodeHosts": "coredns"}}) {
+		for _, p := range all {
+			on[p.Text] += o.String()
+		}
 	}
-	if got := strings.Join(recorder.names, " "); got != "coredns-custom coredns coredns" {
-		t.Errorf("Events are on %s", got)
+	const main = "ConfigMap kube-system/coredns"
+	if !maps.Equal(on, map[string]string{"one": main + "-custom", "two": main, "three": main}) {
+		t.Errorf("Events are on %s", on)
 	}
-}
-
-// objects records which objects Events are on.
-type objects struct {
-	record.FakeRecorder
-	names []string
-}
-
-func (o *objects) Event(of runtime.Object, _, _, _ string) {
-	o.names = append(o.names, of.(*corev1.ConfigMap).Name)
 }
 
 func TestWhatIsWrongWithACorefileIsToldOnItsConfigMap(t *testing.T) {

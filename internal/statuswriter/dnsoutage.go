@@ -8,9 +8,8 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"minato/internal/model"
+	"minato/internal/statuswriter/events"
 )
 
 // Labels as they are in model.Service.Selector.
@@ -47,33 +46,22 @@ type DNSOutageWriter struct {
 // Run works until ctx ends, and then returns nil.
 func (w DNSOutageWriter) Run(ctx context.Context) error {
 	var last *model.Snapshot
-	outages := problems[serviceProblem]{}
+	outages := w.newRecorder(func(o model.ConfigObject, p events.Problem) { w.Log.Warn(p.Text, "service", o.Name) })
+	defer outages.Start(ctx)()
 	return w.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		for _, c := range model.Diff(last, s).Services {
 			if c.Name.Namespace != model.DNSService.Namespace {
 				continue
 			}
-			text := w.outage(c.New)
-			outages.removeIf(func(p serviceProblem) bool { return p.service == c.Name && p.text != text })
-			if text != "" {
-				outages.add(serviceProblem{service: c.Name, text: text}, time.Now())
+			if text := w.outage(c.New); text == "" {
+				outages.Forget(events.Service(c.Name))
+			} else {
+				outages.Set("DNS", events.Service(c.Name), cmp.Or(w.Settle, settleTime),
+					events.Problem{Reason: "NoDNSServer", Text: text})
 			}
 		}
 		last = s
-		due, again := outages.lasting(cmp.Or(w.Settle, settleTime))
-		for _, p := range due {
-			svc, err := w.service(ctx, p.service)
-			if err != nil {
-				w.Log.Warn("cannot send an Event about DNS; trying again", "error", err)
-				return retryAfter
-			}
-			if svc != nil {
-				w.Log.Warn(p.text, "service", p.service)
-				w.Events.Event(svc, corev1.EventTypeWarning, "NoDNSServer", p.text)
-			}
-			outages.reported(p)
-		}
-		return again
+		return 0
 	})
 }
 

@@ -1,7 +1,6 @@
 package statuswriter
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,57 +8,33 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
+	"minato/internal/statuswriter/events"
 )
 
-// tell records an Event about a Service's problem, once, until the problem changes or is gone.
-func (w *Writer) tell(ctx context.Context, n model.ServiceName, problem, reason, format string, v ...any) error {
-	if problem == w.told[n] {
-		return nil
-	}
-	if problem == "" {
-		delete(w.told, n)
-		return nil
-	}
-	api, err := w.cfg.service(ctx, n)
-	if api == nil {
-		return err
-	}
-	w.cfg.Events.Eventf(api, corev1.EventTypeWarning, reason, format, v...)
-	w.told[n] = problem
-	return nil
-}
+// servedElsewhere is the reason of Events about Services that minato leaves to another load balancer.
+const servedElsewhere = "StandingAside"
 
-// standingAside is the reason of Events about Services that minato leaves to another load balancer.
-const standingAside = "StandingAside"
-
-// standAside records on every Service that another load balancer gives it addresses.
-func (w *Writer) standAside(ctx context.Context, s *model.Snapshot) {
+// yield records on every Service that another load balancer gives it addresses.
+func (w *Writer) yield(s *model.Snapshot) {
 	l := s.LoadBalancing
 	if l == nil {
 		return
 	}
-	changes := model.Diff(w.aside, s)
-	if w.aside != nil && changes.LoadBalancing {
-		changes = model.Diff(nil, s)
+	if w.yielded != nil && w.yielded.LoadBalancing != l {
+		w.yielded = nil
 	}
-	w.aside = s
-	for _, c := range changes.Services {
-		svc := c.New
-		if !l.Serves(svc) {
-			continue
-		}
-		err := w.tell(ctx, svc.Name, l.Elsewhere, standingAside,
-			"%s runs in this cluster; while it does, minato neither gives this Service an address nor announces one",
-			l.Elsewhere)
-		if err != nil {
-			w.cfg.Log.Warn("an Event about a Service was not sent", "service", svc.Name, "error", err)
-			w.aside = nil
+	for _, c := range model.Diff(w.yielded, s).Services {
+		if l.Serves(c.New) {
+			w.problems.Set(Component, events.Service(c.Name), 0, events.Problem{Reason: servedElsewhere, Text: l.Elsewhere +
+				" runs in this cluster; while it does, minato neither gives this Service an address nor announces one"})
+		} else {
+			w.problems.Forget(events.Service(c.Name))
 		}
 	}
+	w.yielded = s
 	w.cfg.Board.Note("", Component, "standing aside: "+l.Elsewhere+" serves load balancers")
 	w.cfg.Board.Report("", Component, s.Revision, nil)
 }
@@ -83,44 +58,37 @@ func (w *Writer) tellConfig(l *model.LoadBalancing, notes []model.ConfigNote) (a
 	if wait := configRest - time.Since(w.newest.since); wait > 0 {
 		return wait
 	}
-	told := map[model.ConfigObject]string{}
-	for _, o := range append(slices.Clip(l.Objects), model.ConfigObject{}) { // the last one: the default pools
-		own := slices.DeleteFunc(slices.Clone(notes), func(n model.ConfigNote) bool { return n.Object != o })
-		if len(own) > 0 {
-			told[o] = fmt.Sprint(own)
+	exists := func(o model.ConfigObject) bool { return o.Kind == "" || slices.Contains(l.Objects, o) } // "": the defaults
+	all := events.ByObject{}
+	for _, n := range notes {
+		if n.Reason == model.InvalidConfig {
+			n.Text += consequence(l)
 		}
-		if told[o] == w.config[o] {
-			continue
-		}
-		if len(own) == 0 {
-			w.tellAbout(o, corev1.EventTypeNormal, "ConfigLoaded", "The configuration is in force")
-		}
-		for _, n := range own {
-			if n.Reason == model.InvalidConfig && l.Problem == "" { // it is about BGP, on which no address depends
-				n.Text += ". Its last valid version, if it has one, stays in force"
-			} else if n.Reason == model.InvalidConfig {
-				n.Text += consequence(l)
-			}
-			w.tellAbout(o, corev1.EventTypeWarning, n.Reason, n.Text)
+		if exists(n.Object) {
+			all.Add(n.Object, n.Reason, n.Text)
 		}
 	}
-	w.config = told
+	for _, o := range w.problems.Replace("configuration", 0, all) {
+		const reason, text = "ConfigLoaded", "The configuration is in force"
+		if !exists(o) {
+			continue
+		}
+		if w.cfg.logConfig(o, reason, text); o.Kind != "" {
+			w.cfg.Events.Event(events.Reference(o), corev1.EventTypeNormal, reason, text)
+		}
+	}
 	return 0
 }
 
-func (w *Writer) tellAbout(o model.ConfigObject, kind, reason, text string) {
-	w.cfg.Log.Info("load balancer address pools", "object", o, "reason", reason, "message", text)
-	if o.Kind != "" {
-		w.cfg.Events.Event(referenceTo(o), kind, reason, text)
-	}
+func (a API) logConfig(o model.ConfigObject, reason, text string) {
+	a.Log.Info("load balancer address pools", "object", o, "reason", reason, "message", text)
 }
 
-func referenceTo(o model.ConfigObject) *corev1.ObjectReference {
-	return &corev1.ObjectReference{APIVersion: o.APIVersion, Kind: o.Kind, Namespace: o.Name.Namespace,
-		Name: o.Name.Name, UID: types.UID(o.UID)}
-}
-
+// consequence says what is in force while an object of the configuration is invalid.
 func consequence(l *model.LoadBalancing) string {
+	if l.Problem == "" { // the object is about BGP, on which no address depends
+		return ". Its last valid version, if it has one, stays in force"
+	}
 	if len(l.Pools) == 0 {
 		return ". Until it is corrected, Services keep their addresses and get no new ones"
 	}

@@ -15,13 +15,15 @@ func TestObjectsThatArriveTogetherGetNoWarningsAboutEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := record.NewFakeRecorder(10)
 		w := New(Config{API: API{Events: events, Log: slog.New(slog.DiscardHandler)}})
+		defer w.problems.Start(t.Context())()
 		pool := model.ConfigObject{Kind: "IPAddressPool"}
 		alone := &model.LoadBalancing{Objects: []model.ConfigObject{pool}}
 		w.tellConfig(alone, []model.ConfigNote{{Object: pool, Reason: model.NotAdvertised}})
 		time.Sleep(configRest / 2)
 		whole, notes := new(*alone), []model.ConfigNote{{Object: pool, Reason: model.NotServed, Text: "lasting"}}
 		time.Sleep(w.tellConfig(whole, notes))
-		if again := w.tellConfig(whole, notes); again != 0 || len(events.Events) != 1 {
+		again := w.tellConfig(whole, notes)
+		if synctest.Wait(); again != 0 || len(events.Events) != 1 {
 			t.Fatalf("%d Events, and another round is due in %s", len(events.Events), again)
 		}
 		if got := <-events.Events; got != "Warning NotServed lasting" {

@@ -7,10 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,6 +18,7 @@ import (
 	"minato/internal/model"
 	routes "minato/internal/route"
 	"minato/internal/source"
+	"minato/internal/statuswriter/events"
 	"minato/internal/statuswriter/front"
 )
 
@@ -48,8 +47,7 @@ type IngressConfig struct {
 type IngressWriter struct {
 	cfg      IngressConfig
 	plan     *routes.Plan
-	problems problems[ingressProblem]
-	taken    problems[takenPort]
+	problems *events.Recorder
 	wanted   time.Time                           // since when there is an Ingress to serve; zero: there is none
 	classed  bool                                // the IngressClass exists, or is not needed
 	given    map[model.IngressName]ingressStatus // of Ingresses that are or were served here
@@ -68,11 +66,6 @@ type ingressState struct {
 	locations string
 }
 
-type ingressProblem struct {
-	name      model.IngressName
-	uid, text string
-}
-
 // proxy is a node whose proxy takes requests.
 type proxy struct {
 	*model.Node
@@ -83,8 +76,8 @@ type proxy struct {
 // NewIngressWriter makes an IngressWriter. It does nothing before Run.
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	cfg.Settle = cmp.Or(cfg.Settle, settleTime)
-	return &IngressWriter{cfg: cfg, plan: routes.New(model.Empty()), problems: problems[ingressProblem]{},
-		taken: problems[takenPort]{}, lostAt: map[string]time.Time{},
+	return &IngressWriter{cfg: cfg, plan: routes.New(model.Empty()), problems: cfg.newRecorder(nil),
+		lostAt: map[string]time.Time{},
 		fronts: ingressFronts{servesTarget: cfg.ServesTarget, targets: map[string]routes.Ports{},
 			writer: front.Writer{Client: cfg.Client, Manager: frontManager,
 				Limit: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst)}}}
@@ -92,6 +85,7 @@ func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 
 // Run writes until ctx ends, and then returns nil.
 func (w *IngressWriter) Run(ctx context.Context) error {
+	defer w.problems.Start(ctx)()
 	return w.cfg.Follow(ctx, w.cfg.Changed, func(s *model.Snapshot, due bool) time.Duration {
 		if !s.IngressesKnown {
 			return 0
@@ -148,7 +142,8 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 	if err = w.writeStatuses(ctx, s, at); err == nil && wait == 0 {
 		w.written = state
 	}
-	return earlier(wait, w.report(s, at)), errors.Join(append(errs, err)...)
+	w.report(s, at)
+	return wait, errors.Join(append(errs, err)...)
 }
 
 // locateShared returns the address that classes share. wait is how long a load balancer still has to give one.
@@ -271,27 +266,16 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 }
 
 // report records an Event for every problem that lasts. at has the problem of all Ingresses at each address, if any.
-// It returns the time until the next problem is due.
-func (w *IngressWriter) report(s *model.Snapshot, at map[string]location) (again time.Duration) {
-	lasts := map[ingressProblem]bool{}
+func (w *IngressWriter) report(s *model.Snapshot, at map[string]location) {
+	all := events.ByObject{}
 	for i := range s.Ingresses() {
-		all := w.plan.Findings(i.Name).Texts()
+		o := model.ConfigObject{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Name: i.Name, UID: i.UID}
+		if found := w.plan.Findings(i.Name); len(found) > 0 {
+			all[o] = events.Of(found)
+		}
 		if common := at[i.OwnAddress].nowhere; common != "" && i.Served && published(i).empty() {
-			all = append(all, common)
-		}
-		for _, text := range all {
-			p := ingressProblem{i.Name, i.UID, text}
-			lasts[p] = true
-			w.problems.add(p, time.Now())
+			all.Add(o, events.NotAsWritten, common)
 		}
 	}
-	w.problems.removeIf(func(p ingressProblem) bool { return !lasts[p] })
-	due, again := w.problems.lasting(w.cfg.Settle)
-	for _, p := range due {
-		w.cfg.Events.Event(&corev1.ObjectReference{APIVersion: "networking.k8s.io/v1", Kind: "Ingress",
-			Namespace: p.name.Namespace, Name: p.name.Name, UID: types.UID(p.uid)},
-			corev1.EventTypeWarning, notAsWritten, p.text)
-		w.problems.reported(p)
-	}
-	return again
+	w.problems.Replace("Ingresses", w.cfg.Settle, all)
 }

@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/cache"
+
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/statuswriter/events"
 )
 
 // A hostPort comes before the proxy for all connections that arrive at a node's address. These include the connections
@@ -62,7 +65,7 @@ func hostPorts(pod *corev1.Pod) (all []corev1.ContainerPort) {
 
 // takenPort is a port of a node's proxy that a pod has.
 type takenPort struct {
-	pod  corev1.ObjectReference
+	pod  model.ConfigObject
 	node string
 	port int32
 }
@@ -79,8 +82,8 @@ func (h *HostPorts) of(n proxy) (all []takenPort) {
 			at, err := netip.ParseAddr(p.HostIP)
 			if (err != nil || at.IsUnspecified() || slices.Contains(n.Addrs, at)) &&
 				(p.HostPort == int32(n.ports.HTTP) || p.HostPort == int32(n.ports.HTTPS)) {
-				all = append(all, takenPort{corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: pod.Namespace,
-					Name: pod.Name, UID: pod.UID}, n.Name, p.HostPort})
+				all = append(all, takenPort{model.ConfigObject{APIVersion: "v1", Kind: "Pod", Name: source.NameOf(pod),
+					UID: string(pod.UID)}, n.Name, p.HostPort})
 			}
 		}
 	}
@@ -93,25 +96,22 @@ func (w *IngressWriter) leaveOutTaken(nodes []proxy) []proxy {
 	if w.plan.Empty() {
 		return nodes
 	}
-	taken := map[takenPort]bool{}
+	var taken []takenPort
 	for i, n := range nodes {
-		for _, p := range w.cfg.HostPorts.of(n) {
-			nodes[i].taken, taken[p] = true, true
-			w.taken.add(p, time.Now())
-		}
+		ports := w.cfg.HostPorts.of(n)
+		nodes[i].taken, taken = len(ports) > 0, append(taken, ports...)
 	}
-	w.taken.removeIf(func(p takenPort) bool { return !taken[p] })
 	result := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
 	if slices.ContainsFunc(nodes, func(n proxy) bool { return !n.taken }) {
 		nodes = slices.DeleteFunc(nodes, func(n proxy) bool { return n.taken })
 		result = "the node serves no Ingresses while the pod exists"
 	}
-	due, _ := w.taken.lasting(0)
-	for _, p := range due {
-		w.cfg.Events.Eventf(&p.pod, corev1.EventTypeWarning, "HostPortConflict",
-			"pod %s/%s has hostPort %d of %s, which the Ingress proxy needs: %s; choose another hostPort",
-			p.pod.Namespace, p.pod.Name, p.port, p.node, result)
-		w.taken.reported(p)
+	all := events.ByObject{}
+	for _, p := range taken {
+		all.Add(p.pod, "HostPortConflict", fmt.Sprintf(
+			"pod %s has hostPort %d of %s, which the Ingress proxy needs: %s; choose another hostPort",
+			p.pod.Name, p.port, p.node, result))
 	}
+	w.problems.Replace("host ports", 0, all)
 	return nodes
 }

@@ -151,10 +151,10 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 	if err = errors.Join(errs...); err == nil {
 		w.written = state
 	}
-	if yield { // the agents report the problems too
-		return again, err
+	if !yield { // otherwise the agents report the problems
+		w.report(s, map[string]location{"": {nowhere: nowhere}})
 	}
-	return earlier(again, w.report(s, map[string]location{"": {nowhere: nowhere}})), err
+	return again, err
 }
 
 // writtenByAgents reports whether agents that serve Ingresses write the status of this one. They serve all of minato's

@@ -1,13 +1,14 @@
 package statuswriter
 
 import (
-	"context"
+	"fmt"
 	"net/netip"
 	"strings"
 
 	"minato/internal/apply/status"
 	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
+	"minato/internal/statuswriter/events"
 )
 
 // outsideNetwork is the reason of Events about addresses for which no machine on the LAN asks.
@@ -24,15 +25,21 @@ func (a API) outside(l *model.LoadBalancing, addrs []netip.Addr) (text string, s
 	return strings.Join(all, "; "), stranded
 }
 
-// tellProblem records an Event if a Service lacks an address, or else if its address is outside the nodes' network.
-func (w *Writer) tellProblem(ctx context.Context, l *model.LoadBalancing, d *ipam.Decision) error {
-	if d.Foreign {
-		return w.tell(ctx, d.Service, d.Problem, standingAside, "%s", d.Problem)
+// addressProblems finds the Services that lack an address, or whose address is outside the nodes' network.
+func (a API) addressProblems(l *model.LoadBalancing, decisions []ipam.Decision) events.ByObject {
+	all := events.ByObject{}
+	for _, d := range decisions {
+		svc := events.Service(d.Service)
+		switch outside, _ := a.outside(l, d.Addrs); {
+		case d.Problem != "" && d.Foreign:
+			all.Add(svc, servedElsewhere, d.Problem)
+		case d.Problem != "":
+			all.Add(svc, "AllocationFailed", fmt.Sprintf("Failed to allocate IP for %q: %s", d.Service, d.Problem))
+		case outside != "" && !d.Foreign:
+			all.Add(svc, outsideNetwork, outside)
+		}
 	}
-	if text, _ := w.cfg.outside(l, d.Addrs); text != "" && d.Problem == "" {
-		return w.tell(ctx, d.Service, text, outsideNetwork, "%s", text)
-	}
-	return w.tell(ctx, d.Service, d.Problem, "AllocationFailed", "Failed to allocate IP for %q: %s", d.Service, d.Problem)
+	return all
 }
 
 // observe tells the board which Services have addresses outside the nodes' network, and what is wrong with the objects

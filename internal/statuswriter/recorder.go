@@ -3,16 +3,11 @@ package statuswriter
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/util/flowcontrol"
-
 	"minato/internal/model"
-	"minato/internal/sys/wake"
+	"minato/internal/statuswriter/events"
 )
 
 const (
@@ -24,55 +19,40 @@ const (
 // older Service, and what the nodes report with Warn. Each problem is recorded once, until it is gone. One process of
 // the cluster uses Run. Others, which know only problems of their own node, use RunForNode.
 type EventRecorder struct {
-	api     API
-	settle  time.Duration
-	forNode bool
-	limit   flowcontrol.RateLimiter
-	last    *model.Snapshot
-	aside   []model.SetAside // already recorded
-	warned  wake.Signal
-
-	mu       sync.Mutex
-	problems problems[serviceProblem]
+	api      API
+	settle   time.Duration
+	forNode  bool
+	last     *model.Snapshot
+	problems *events.Recorder
 }
 
-type serviceProblem struct {
-	service      model.ServiceName
-	reason, text string
-	node         string // that reported it; empty: it is in the snapshots
-}
+// The reasons of Events about problems in the snapshots. They also name the observers, and no node has such a name.
+const (
+	addressTaken = "AddressTaken"
+	setAside     = "SetAside"
+)
 
 // NewEventRecorder makes an EventRecorder. settle is how long a problem must last; 0 means 2 s.
 func NewEventRecorder(api API, settle time.Duration) *EventRecorder {
-	return &EventRecorder{api: api, settle: cmp.Or(settle, settleTime), warned: wake.New(),
-		limit:    flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
-		problems: problems[serviceProblem]{}}
+	return &EventRecorder{api: api, settle: cmp.Or(settle, settleTime), last: model.Empty(),
+		problems: api.newRecorder(func(_ model.ConfigObject, p events.Problem) {
+			if p.Reason == setAside {
+				api.Log.Error("an object is set aside", "error", p.Text)
+			}
+		})}
 }
 
 // Warn records an Event about a Service at once, but only one as long as the Service exists. It does not block.
 func (r *EventRecorder) Warn(node string, service model.ServiceName, reason, text string) {
-	r.add(serviceProblem{service, reason, text, node}, time.Now().Add(-r.settle))
-	r.warned.Notify()
-}
-
-func (r *EventRecorder) add(p serviceProblem, since time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.problems.add(p, since)
-}
-
-func (r *EventRecorder) removeIf(gone func(serviceProblem) bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.problems.removeIf(gone)
+	r.problems.Add(node, events.Service(service), events.Problem{Reason: reason, Text: text})
 }
 
 // Run records until ctx ends, and then returns nil.
 func (r *EventRecorder) Run(ctx context.Context) error {
-	return r.api.Follow(ctx, r.warned, func(s *model.Snapshot, _ bool) time.Duration {
-		r.recordSetAside(ctx, s.SetAside)
+	defer r.problems.Start(ctx)()
+	return r.api.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		r.read(s)
-		return r.record(ctx)
+		return 0
 	})
 }
 
@@ -85,71 +65,33 @@ func (r *EventRecorder) RunForNode(ctx context.Context) error {
 // read finds the problems in a snapshot. It looks only at the Services that have changed, and at the conflicts, which
 // are few.
 func (r *EventRecorder) read(s *model.Snapshot) {
-	now := time.Now()
 	for _, c := range model.Diff(r.last, s).Services {
 		if c.New == nil {
-			r.removeIf(func(p serviceProblem) bool { return p.service == c.Name })
-			continue
-		}
-		if r.forNode || c.Old != nil && slices.Equal(c.Old.Findings, c.New.Findings) {
-			continue
-		}
-		r.removeIf(func(p serviceProblem) bool {
-			return p.service == c.Name && p.reason == notAsWritten && !slices.Contains(c.New.Findings.Texts(), p.text)
-		})
-		for _, text := range c.New.Findings.Texts() {
-			r.add(serviceProblem{service: c.Name, reason: notAsWritten, text: text}, now)
+			r.problems.Forget(events.Service(c.Name))
+		} else if !r.forNode {
+			r.problems.Set(events.NotAsWritten, events.Service(c.Name), r.settle, events.Of(c.New.Findings)...)
 		}
 	}
-	if !r.forNode && (r.last == nil || !slices.Equal(r.last.Conflicts(), s.Conflicts())) {
-		r.readConflicts(s.Conflicts(), now)
+	if !slices.Equal(r.last.SetAside, s.SetAside) {
+		r.readSetAside(s.SetAside)
+	}
+	if !r.forNode && !slices.Equal(r.last.Conflicts(), s.Conflicts()) {
+		all := events.ByObject{}
+		for _, c := range s.Conflicts() {
+			all.Add(events.Service(c.Loser), addressTaken,
+				c.String()+", so this Service receives no traffic there; choose another address or port")
+		}
+		r.problems.Replace(addressTaken, r.settle, all)
 	}
 	r.last = s
 }
 
-// The reasons of Events about problems in the snapshots.
-const (
-	notAsWritten = "NotAsWritten"
-	addressTaken = "AddressTaken"
-)
-
-func (r *EventRecorder) readConflicts(conflicts []model.Conflict, now time.Time) {
-	lasts := map[serviceProblem]bool{}
-	for _, c := range conflicts {
-		p := serviceProblem{service: c.Loser, reason: addressTaken, text: c.String() +
-			", so this Service receives no traffic there; choose another address or port"}
-		lasts[p] = true
-		r.add(p, now)
+// readSetAside reports the objects that are set aside. Every process does this, because a plan may panic on one node
+// only.
+func (r *EventRecorder) readSetAside(objects []model.SetAside) {
+	all := events.ByObject{}
+	for _, a := range objects {
+		all.Add(a.Object, setAside, a.String())
 	}
-	r.removeIf(func(p serviceProblem) bool { return p.reason == addressTaken && !lasts[p] })
-}
-
-// record sends the Events that are due, and returns the time until the next one; 0: none is waiting.
-func (r *EventRecorder) record(ctx context.Context) (again time.Duration) {
-	r.mu.Lock()
-	due, again := r.problems.lasting(r.settle)
-	r.mu.Unlock()
-	for _, p := range due {
-		if err := r.send(ctx, p); err != nil {
-			if ctx.Err() == nil {
-				r.api.Log.Warn("cannot send an Event about a Service; trying again", "service", p.service, "error", err)
-			}
-			return retryAfter
-		}
-		r.mu.Lock()
-		r.problems.reported(p)
-		r.mu.Unlock()
-	}
-	return again
-}
-
-func (r *EventRecorder) send(ctx context.Context, p serviceProblem) error {
-	if err := r.limit.Wait(ctx); err != nil {
-		return fmt.Errorf("wait for the API's rate limit: %w", err)
-	}
-	api, err := r.api.service(ctx, p.service)
-	if api != nil {
-		r.api.Events.Event(api, corev1.EventTypeWarning, p.reason, p.text)
-	}
-	return err
+	r.problems.Replace(setAside, 0, all)
 }

@@ -7,6 +7,7 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/model"
+	"minato/internal/statuswriter/events"
 )
 
 // RecordSession records an Event on the object that configures a BGP peer. It does not block.
@@ -18,6 +19,6 @@ func (r *EventRecorder) RecordSession(peer model.ConfigObject, s status.Session)
 	case s.Up:
 		reason, state = "BGPSessionImpaired", "is up, but "+s.Reason
 	}
-	r.api.Events.Event(referenceTo(peer), kind, reason,
+	r.api.Events.Event(events.Reference(peer), kind, reason,
 		fmt.Sprintf("The session of node %s with %s %s", s.Node, s.Address, state))
 }

@@ -22,6 +22,7 @@ import (
 
 	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
+	"minato/internal/statuswriter/events"
 )
 
 // Component is the name under which a Writer reports; it belongs to no node.
@@ -49,7 +50,8 @@ type Writer struct {
 	cfg       Config
 	limit     flowcontrol.RateLimiter
 	last      *model.Snapshot // that concerned has seen
-	aside     *model.Snapshot // whose Services all know that another load balancer serves them; else nil
+	yielded   *model.Snapshot // the last one that yield has seen; nil while minato gives the addresses
+	problems  *events.Recorder
 	addresses ipam.Follower
 	// unfinished has the Services whose last decisions were not carried out, or led to a warning.
 	unfinished ipam.Names
@@ -57,8 +59,6 @@ type Writer struct {
 	written map[model.ServiceName]written
 	backoff map[model.ServiceName]backoff
 	edited  map[model.ServiceName]bool        // see ipam.Follower; until the status has followed the edit
-	told    map[model.ServiceName]string      // the problem in the last Event of each Service
-	config  map[model.ConfigObject]string     // the last Events about each object of the configuration
 	pools   map[model.ConfigObject]poolStatus // as last written
 	newest  seenConfig
 	settled bool // everything that the last round decided is written
@@ -83,12 +83,18 @@ func New(cfg Config) *Writer {
 	return &Writer{
 		cfg: cfg, limit: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
 		written: map[model.ServiceName]written{}, backoff: map[model.ServiceName]backoff{},
-		told: map[model.ServiceName]string{}, edited: map[model.ServiceName]bool{},
+		edited: map[model.ServiceName]bool{},
+		problems: cfg.newRecorder(func(o model.ConfigObject, p events.Problem) {
+			if o.Kind != "Service" {
+				cfg.logConfig(o, p.Reason, p.Text)
+			}
+		}),
 	}
 }
 
 // Run writes until ctx ends, and then returns nil.
 func (w *Writer) Run(ctx context.Context) error {
+	defer w.problems.Start(ctx)()
 	return w.cfg.Follow(ctx, nil, func(s *model.Snapshot, due bool) time.Duration {
 		if w.concerned(s) || due {
 			return w.round(ctx, s)
@@ -121,10 +127,10 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 	if plan == nil {
 		w.settled = s.LoadBalancing != nil // another load balancer serves, so nothing is left to do
 		w.observe(nil, nil)
-		w.standAside(ctx, s)
+		w.yield(s)
 		return 0
 	}
-	w.aside = nil
+	w.yielded = nil
 	holdBack(plan.Decisions)
 	now := time.Now()
 	var due []*ipam.Decision
@@ -152,21 +158,23 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 		w.settled = false
 		return 0 // the next snapshot has the claimed addresses
 	}
+	problems := w.cfg.addressProblems(s.LoadBalancing, plan.Decisions)
 	for _, d := range due {
-		if err := w.decide(ctx, s, d); err != nil {
+		if err := w.carryOut(ctx, s, d); err != nil {
 			if ctx.Err() != nil {
 				return 0
 			}
 			again = earlier(again, w.failed(d.Service, err))
 			continue
 		}
-		if delete(w.backoff, d.Service); w.told[d.Service] == "" {
+		if delete(w.backoff, d.Service); problems[events.Service(d.Service)] == nil {
 			delete(w.unfinished, d.Service)
 		}
 	}
 	if len(w.written) > 0 {
 		again = earlier(again, w.cfg.SeenWithin) // a write that is not in a snapshot by then was undone
 	}
+	w.problems.Replace(Component, 0, problems)
 	w.observe(s.LoadBalancing, plan.Decisions)
 	again = earlier(again, w.tellConfig(s.LoadBalancing, plan.Warnings))
 	again = earlier(again, w.writePools(ctx, s.LoadBalancing, plan))
@@ -200,15 +208,12 @@ func (w *Writer) claimed(ctx context.Context, decisions []*ipam.Decision) (bool,
 	return len(claimed) > 0, err
 }
 
-func (w *Writer) decide(ctx context.Context, s *model.Snapshot, d *ipam.Decision) error {
-	if d.Changed() {
-		// Conflicts are normal with a new Service, because other controllers write to it too.
-		err := retry.RetryOnConflict(retry.DefaultRetry, func() error { return w.write(ctx, s, d) })
-		if err != nil {
-			return err
-		}
+func (w *Writer) carryOut(ctx context.Context, s *model.Snapshot, d *ipam.Decision) error {
+	if !d.Changed() {
+		return nil
 	}
-	return w.tellProblem(ctx, s.LoadBalancing, d)
+	// Conflicts are normal with a new Service, because other controllers write to it too.
+	return retry.RetryOnConflict(retry.DefaultRetry, func() error { return w.write(ctx, s, d) })
 }
 
 func (w *Writer) failed(n model.ServiceName, err error) time.Duration {
@@ -229,7 +234,6 @@ func (w *Writer) forget(s *model.Snapshot) {
 		}
 	}
 	gone := func(n model.ServiceName) bool { return !s.LoadBalancing.Serves(s.Service(n)) }
-	maps.DeleteFunc(w.told, func(n model.ServiceName, _ string) bool { return gone(n) })
 	maps.DeleteFunc(w.edited, func(n model.ServiceName, _ bool) bool { return gone(n) })
 	maps.DeleteFunc(w.backoff, func(n model.ServiceName, _ backoff) bool { return gone(n) })
 }

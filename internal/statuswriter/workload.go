@@ -25,8 +25,9 @@ func (a API) RunAll(ctx context.Context, writers ...func(context.Context) error)
 // RunForWorkload is like Run for the leader of DNS or Ingress pods. It records only the objects that are set aside, and
 // leaves those that agents read too to the agents.
 func (r *EventRecorder) RunForWorkload(ctx context.Context) error {
+	defer r.problems.Start(ctx)()
 	return r.api.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		r.recordSetAside(ctx, slices.DeleteFunc(slices.Clone(s.SetAside), func(a model.SetAside) bool {
+		r.readSetAside(slices.DeleteFunc(slices.Clone(s.SetAside), func(a model.SetAside) bool {
 			return slices.Contains([]string{"Service", "EndpointSlice", "Node", "Namespace"}, a.Object.Kind)
 		}))
 		return 0

@@ -27,9 +27,12 @@ func (w *Writer) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision)
 	if err := w.limit.Wait(ctx); err != nil {
 		return err
 	}
-	api, err := w.cfg.service(ctx, d.Service)
-	if api == nil {
-		return err
+	api, err := w.cfg.Client.CoreV1().Services(d.Service.Namespace).Get(ctx, d.Service.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read Service %s: %w", d.Service, err)
 	}
 	newest := &source.Service(api).Service
 	switch {

@@ -1,0 +1,159 @@
+// Package events records one Event for each problem that lasts. Observers say which problems they see now, and a
+// Recorder does the rest: it waits, limits the rate, looks up the UID and retries.
+//
+// A problem that goes away soon gets no Event, as when a file has an Ingress before its Service. A problem that comes
+// back gets another one.
+package events
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/record"
+
+	"minato/internal/model"
+)
+
+// Problem is the content of an Event of type Warning.
+type Problem struct{ Reason, Text string }
+
+// NotAsWritten is the reason for the findings of Services and Ingresses, whatever their codes are.
+const NotAsWritten = "NotAsWritten"
+
+// Of returns the problems for the findings of an object.
+func Of(findings model.Findings) (all []Problem) {
+	for _, f := range findings {
+		all = append(all, Problem{NotAsWritten, f.Text})
+	}
+	return all
+}
+
+// ByObject has the problems of several objects.
+type ByObject map[model.ConfigObject][]Problem
+
+// Add appends a problem of an object.
+func (all ByObject) Add(about model.ConfigObject, reason, text string) {
+	all[about] = append(all[about], Problem{reason, text})
+}
+
+// Config is what a Recorder works with. OnDue may be left out.
+type Config struct {
+	Client kubernetes.Interface
+	Events record.EventRecorder
+	Log    *slog.Logger
+	// OnDue is called once for each problem that has lasted, even if the API is down or the object is zero.
+	OnDue func(model.ConfigObject, Problem)
+}
+
+// Recorder remembers the problems that observers see. Its methods are safe for concurrent use, and do not block.
+type Recorder struct {
+	cfg    Config
+	queued chan struct{}
+
+	mu    sync.Mutex
+	seen  map[string]map[model.ConfigObject]map[Problem]*entry // by observer
+	queue []*entry                                             // the unrecorded ones, in the order of due
+}
+
+// entry is one appearance of a problem.
+type entry struct {
+	Problem
+	observer string
+	about    model.ConfigObject
+	due      time.Time
+	retried  bool
+}
+
+// New makes a Recorder. It records nothing before Start.
+func New(cfg Config) *Recorder {
+	return &Recorder{cfg: cfg, queued: make(chan struct{}, 1),
+		seen: map[string]map[model.ConfigObject]map[Problem]*entry{}}
+}
+
+// Set replaces what one observer knows about one object. A new problem is recorded once it has lasted for settle.
+func (r *Recorder) Set(observer string, about model.ConfigObject, settle time.Duration, all ...Problem) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.set(observer, about, settle, all)
+}
+
+// Replace is Set for all objects. It returns those whose last problem has gone.
+func (r *Recorder) Replace(observer string, settle time.Duration, all ByObject) (solved []model.ConfigObject) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for about := range r.seen[observer] {
+		if len(all[about]) == 0 {
+			delete(r.seen[observer], about)
+			solved = append(solved, about)
+		}
+	}
+	for about, problems := range all {
+		r.set(observer, about, settle, problems)
+	}
+	return solved
+}
+
+// Add records a problem at once, for an observer that never learns when problems end. It lasts until Forget.
+func (r *Recorder) Add(observer string, about model.ConfigObject, p Problem) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.set(observer, about, 0, append(slices.Collect(maps.Keys(r.seen[observer][about])), p))
+}
+
+// Forget drops what all observers know about an object.
+func (r *Recorder) Forget(about model.ConfigObject) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, objects := range r.seen {
+		delete(objects, about)
+	}
+}
+
+func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Duration, all []Problem) {
+	if len(all) == 0 {
+		delete(r.seen[observer], about)
+		return
+	}
+	if r.seen[observer] == nil {
+		r.seen[observer] = map[model.ConfigObject]map[Problem]*entry{}
+	}
+	old, entries := r.seen[observer][about], map[Problem]*entry{}
+	for _, p := range all {
+		if entries[p] = cmp.Or(entries[p], old[p]); entries[p] == nil {
+			entries[p] = &entry{Problem: p, observer: observer, about: about}
+			r.enqueue(entries[p], settle)
+		}
+	}
+	r.seen[observer][about] = entries
+}
+
+// enqueue puts an entry behind all that are due no later. The caller holds mu.
+func (r *Recorder) enqueue(e *entry, wait time.Duration) {
+	e.due = time.Now().Add(wait)
+	at, _ := slices.BinarySearchFunc(r.queue, e, func(a, b *entry) int { return cmp.Or(a.due.Compare(b.due), -1) })
+	r.queue = slices.Insert(r.queue, at, e)
+	select {
+	case r.queued <- struct{}{}:
+	default:
+	}
+}
+
+// next takes the first entry that is due and still lasts. Without one, it returns the time to wait; 0: for ever.
+func (r *Recorder) next() (e *entry, wait time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.queue) > 0 {
+		if wait = time.Until(r.queue[0].due); wait > 0 {
+			return nil, wait
+		}
+		if e, r.queue = r.queue[0], r.queue[1:]; r.seen[e.observer][e.about][e.Problem] == e {
+			return e, 0
+		}
+	}
+	return nil, 0
+}

@@ -1,0 +1,105 @@
+package events
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/util/flowcontrol"
+
+	"minato/internal/model"
+)
+
+const (
+	perSecond, burst = 50, 100
+	retryAfter       = time.Second
+)
+
+// Start records Events in the background, until ctx ends or stop is called. stop waits for the end.
+func (r *Recorder) Start(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { r.run(ctx) })
+	return func() { cancel(); running.Wait() }
+}
+
+func (r *Recorder) run(ctx context.Context) {
+	limit := flowcontrol.NewTokenBucketRateLimiter(perSecond, burst)
+	for ctx.Err() == nil {
+		if e, wait := r.next(); e == nil {
+			sleep(ctx, wait, r.queued)
+		} else if err := r.send(ctx, e); err == nil {
+			_ = limit.Wait(ctx) // it fails only at the end
+		} else if ctx.Err() == nil {
+			r.cfg.Log.Warn("cannot send an Event; trying again", "object", e.about, "error", err)
+			r.mu.Lock()
+			e.retried = true
+			r.enqueue(e, retryAfter)
+			r.mu.Unlock()
+			sleep(ctx, retryAfter, nil) // the next object would probably fail too
+		}
+	}
+}
+
+// sleep ends with ctx, when woken receives, or after a time that is not 0.
+func sleep(ctx context.Context, d time.Duration, woken <-chan struct{}) {
+	var due <-chan time.Time
+	if d > 0 {
+		due = time.After(d)
+	}
+	select {
+	case <-ctx.Done():
+	case <-woken:
+	case <-due:
+	}
+}
+
+func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
+	if r.cfg.OnDue != nil && !e.retried {
+		r.cfg.OnDue(e.about, e.Problem)
+	}
+	ref := Reference(e.about)
+	if ref.UID == "" {
+		ref.UID, err = r.lookUpUID(ctx, ref)
+	}
+	switch {
+	case ref.Kind == "", apierrors.IsNotFound(err):
+	case err == nil, apierrors.IsForbidden(err): // without a UID, `kubectl get events` still shows it
+		r.cfg.Events.Event(ref, corev1.EventTypeWarning, e.Reason, e.Text)
+	default:
+		return fmt.Errorf("read the object: %w", err)
+	}
+	return nil
+}
+
+// lookUpUID returns the UID by which `kubectl describe` finds the Events of an object. Snapshots lack it for Services
+// and for the ConfigMaps of DNS.
+func (r *Recorder) lookUpUID(ctx context.Context, ref *corev1.ObjectReference) (uid types.UID, err error) {
+	var found metav1.Object
+	switch ref.Kind {
+	case "Service":
+		found, err = r.cfg.Client.CoreV1().Services(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+	case "ConfigMap":
+		found, err = r.cfg.Client.CoreV1().ConfigMaps(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+	}
+	if found == nil || err != nil {
+		return "", err
+	}
+	return found.GetUID(), nil
+}
+
+// Service returns a Service as the object of a problem.
+func Service(name model.ServiceName) model.ConfigObject {
+	return model.ConfigObject{APIVersion: "v1", Kind: "Service", Name: name}
+}
+
+// Reference returns an object as an Event names it.
+func Reference(o model.ConfigObject) *corev1.ObjectReference {
+	return &corev1.ObjectReference{APIVersion: o.APIVersion, Kind: o.Kind, Namespace: o.Name.Namespace,
+		Name: o.Name.Name, UID: types.UID(o.UID)}
+}
