@@ -111,6 +111,8 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 // round writes what differs, and returns after which time to look again; 0 means when something changes, or at the time
 // that an earlier round has returned. due says that this time has come.
 func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) (after time.Duration, err error) {
+	w.problems.Pause(true) // many statuses take longer than Settle
+	defer w.problems.Pause(false)
 	w.plan = w.plan.Next(s)
 	w.logClasses(s)
 	if w.cfg.Pods != nil {

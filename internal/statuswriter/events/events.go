@@ -55,9 +55,10 @@ type Recorder struct {
 	cfg    Config
 	queued chan struct{}
 
-	mu    sync.Mutex
-	seen  map[string]map[model.ConfigObject]map[Problem]*entry // by observer
-	queue []*entry                                             // the unrecorded ones, in the order of due
+	mu       sync.Mutex
+	seen     map[string]map[model.ConfigObject]map[Problem]*entry // by observer
+	queue    []*entry                                             // the unrecorded ones, in the order of due
+	pausedAt time.Time                                            // zero: not paused
 }
 
 // entry is one appearance of a problem.
@@ -114,6 +115,17 @@ func (r *Recorder) Forget(about model.ConfigObject) {
 	}
 }
 
+// Pause holds back the Events that become due from now on, or releases them. An observer pauses during slow work,
+// because a problem may be solved before the observer can say so.
+func (r *Recorder) Pause(paused bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.pausedAt = (time.Time{}); paused {
+		r.pausedAt = time.Now()
+	}
+	r.wake()
+}
+
 func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Duration, all []Problem) {
 	if len(all) == 0 {
 		delete(r.seen[observer], about)
@@ -137,6 +149,10 @@ func (r *Recorder) enqueue(e *entry, wait time.Duration) {
 	e.due = time.Now().Add(wait)
 	at, _ := slices.BinarySearchFunc(r.queue, e, func(a, b *entry) int { return cmp.Or(a.due.Compare(b.due), -1) })
 	r.queue = slices.Insert(r.queue, at, e)
+	r.wake()
+}
+
+func (r *Recorder) wake() {
 	select {
 	case r.queued <- struct{}{}:
 	default:
@@ -147,7 +163,7 @@ func (r *Recorder) enqueue(e *entry, wait time.Duration) {
 func (r *Recorder) next() (e *entry, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for len(r.queue) > 0 {
+	for len(r.queue) > 0 && (r.pausedAt.IsZero() || !r.queue[0].due.After(r.pausedAt)) {
 		if wait = time.Until(r.queue[0].due); wait > 0 {
 			return nil, wait
 		}

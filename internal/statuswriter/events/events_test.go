@@ -75,6 +75,19 @@ func TestAProblemIsRecordedOnceEachTimeThatItLasts(t *testing.T) {
 	})
 }
 
+func TestAProblemThatIsSolvedDuringAPauseGetsNoEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, expect := start(t, Config{})
+		site, lasting := model.ConfigObject{Kind: "Ingress", UID: "site"}, Problem{Text: "lasting"}
+		r.Set("plan", site, time.Second, Problem{Text: "solved"}, lasting)
+		r.Pause(true)
+		expect(time.Minute)
+		r.Set("plan", site, time.Second, lasting)
+		r.Pause(false)
+		expect(0, "site:lasting")
+	})
+}
+
 func TestAnObjectThatCannotBeReadStopsNoOtherEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, recovery, logged := fake.NewClientset(), time.Now().Add(time.Minute), 0
