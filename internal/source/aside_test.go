@@ -278,7 +278,7 @@ func TestPoolsThatCannotBeReadAreAnErrorOfTheConfiguration(t *testing.T) {
 		convert func(*corev1.ConfigMap) (*source.PoolConfig, bool)
 		pools   int
 		problem bool
-	}{{bad, 0, true}, {source.Pools, 1, false}, {bad, 1, true}} {
+	}{{bad, 0, true}, {source.PoolsIn(source.PoolConfigNamespace), 1, false}, {bad, 1, true}} {
 		b.Update(func(b *source.Batch) { source.Take(b, &b.Pools, source.Read(pools, step.convert)) })
 		if l := b.Current().LoadBalancing; len(l.Pools) != step.pools || (l.Problem != "") != step.problem {
 			t.Errorf("step %d: %d pools, problem %q", i, len(l.Pools), l.Problem)

@@ -66,9 +66,6 @@ type Rival struct {
 	Speaker string // the node, if the pod is a speaker
 }
 
-// Pools is PoolsIn for the default namespace.
-func Pools(o *corev1.ConfigMap) (c *PoolConfig, ok bool) { return PoolsIn(PoolConfigNamespace)(o) }
-
 // PoolsIn returns a pure function that converts the ConfigMap PoolConfigName of a namespace; ok is false for any other.
 func PoolsIn(namespace string) func(*corev1.ConfigMap) (c *PoolConfig, ok bool) {
 	return func(o *corev1.ConfigMap) (*PoolConfig, bool) {

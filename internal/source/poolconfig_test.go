@@ -20,8 +20,9 @@ func pools(t *testing.T, text string) *source.PoolConfig {
 
 func poolsOf(t *testing.T, data map[string]string) *source.PoolConfig {
 	t.Helper()
-	c, ok := source.Pools(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
-		Data: data})
+	c, ok := source.PoolsIn(source.PoolConfigNamespace)(&corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
+		Data:       data})
 	if !ok {
 		t.Fatal("not taken for the configuration")
 	}
@@ -303,7 +304,7 @@ func TestAnotherLoadBalancerIsSeenWhileAContainerOfItRuns(t *testing.T) {
 func TestOtherConfigMapsAreNothing(t *testing.T) {
 	for _, o := range []metav1.ObjectMeta{{Namespace: "metallb-system", Name: "kube-root-ca.crt"},
 		{Namespace: "default", Name: "config"}} {
-		if _, ok := source.Pools(&corev1.ConfigMap{ObjectMeta: o}); ok {
+		if _, ok := source.PoolsIn(source.PoolConfigNamespace)(&corev1.ConfigMap{ObjectMeta: o}); ok {
 			t.Errorf("%s/%s is taken for the configuration", o.Namespace, o.Name)
 		}
 	}

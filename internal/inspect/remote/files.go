@@ -29,7 +29,7 @@ func ReadFiles(ctx context.Context, paths []string, stdin io.Reader, namespace s
 	if err != nil {
 		return nil, err
 	}
-	c, err := Planned(ctx, set.Objects, set.Unseen)
+	c, err := planFiles(ctx, set)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
@@ -88,7 +89,8 @@ func (s *Set) build() error {
 		case *networkingv1.Ingress:
 			s.Routes.addIngress(o.key, &t.Spec)
 			s.Objects = append(s.Objects, t)
-		case *corev1.Namespace, *corev1.ConfigMap, *networkingv1.IngressClass, *networkingv1.NetworkPolicy:
+		case *corev1.Namespace, *corev1.ConfigMap, *networkingv1.IngressClass, *networkingv1.NetworkPolicy,
+			*unstructured.Unstructured:
 			s.Objects = append(s.Objects, t)
 		}
 		if o.group() == model.GatewayGroup && o.typed != nil {
@@ -247,6 +249,15 @@ func (a *allocator) allocate(svc *corev1.Service) {
 	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.HealthCheckNodePort == 0 &&
 		spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		spec.HealthCheckNodePort = a.nextPort()
+	}
+}
+
+// SetBalancerAddrs replaces the made-up load balancer addresses of a Service in Objects.
+func (s *Set) SetBalancerAddrs(name model.ServiceName, addrs []netip.Addr) {
+	status := &s.service(name.Namespace, name.Name).Status.LoadBalancer
+	status.Ingress = nil
+	for _, a := range addrs {
+		status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a.String()})
 	}
 }
 

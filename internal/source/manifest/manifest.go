@@ -86,9 +86,10 @@ type object struct {
 	path       string    // of the object in its document, such as "items[2]."
 	json       []byte
 	meta       metav1.ObjectMeta
-	typed      runtime.Object // nil for a custom resource
+	typed      runtime.Object // nil for a custom resource that minato does not read
 	workload   *workload      // nil if it has no pod template
 	rejected   bool           // the API would not store it
+	reported   bool           // it has a Problem
 }
 
 // Read reads files, folders with all folders below them, and for "-" stdin. Objects without a namespace get the given
@@ -139,8 +140,16 @@ func (o *object) position(field string) string {
 	return o.doc.position(o.doc.lineOf(o.path + field))
 }
 
+// Warn adds a warning about an object of the files, unless that has a Problem already, which is the likely cause.
+func (s *Set) Warn(kind string, name model.ObjectName, reason string) {
+	if o := s.byKey[key{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.reported {
+		s.report(o, "", reason, true)
+	}
+}
+
 // report records a Problem of an object.
 func (s *Set) report(o *object, field, reason string, warning bool) {
+	o.reported = true
 	if line := o.doc.lineOf(o.path + field); !warning && strings.Contains(o.doc.textOf(line), "{{") {
 		reason = unrendered
 	}

@@ -10,6 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"minato/internal/model"
@@ -26,6 +28,10 @@ var settingSuffixes = []string{
 // readCustom reads a custom resource. One with a selector and a pod template is a workload like a Deployment. An
 // operator may make any pods and Services for the others.
 func (s *Set) readCustom(o *object) {
+	if in, ok := source.InputOf(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)); ok && !in.ForGateways() {
+		s.readInput(o, in)
+		return
+	}
 	if o.workload = workloadOf(o); o.workload != nil {
 		// It must not take the place of a built-in object, as Knative's Service would.
 		if !slices.ContainsFunc(builtIns, func(b builtIn) bool { return b.apiVersion == "v1" && b.kind() == o.kind }) &&
@@ -39,11 +45,25 @@ func (s *Set) readCustom(o *object) {
 	s.Routes.addCustom(o)
 	s.reportPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.group())
-	isSetting := slices.ContainsFunc(source.BGPKinds(), func(k source.BGPKind) bool { return k.Name == o.kind }) ||
-		slices.ContainsFunc(settingSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
+	isSetting := slices.ContainsFunc(settingSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
 	if !isSetting && o.name != "" { // without a name, it is the configuration file of a tool
 		s.custom[o.namespace] = append(s.custom[o.namespace], o)
 	}
+}
+
+// readInput reads a custom resource that snapshots are made of. A field that does not fit is only a warning, because
+// the cluster may have another definition.
+func (s *Set) readInput(o *object, in source.Input) {
+	u := &unstructured.Unstructured{Object: lenient[map[string]any](o.json)}
+	u.SetAPIVersion(o.apiVersion)
+	u.SetKind(o.kind)
+	u.SetNamespace(o.namespace)
+	u.SetName(o.name)
+	if err := in.Convert(u).Err(); err != nil {
+		s.report(o, "", strings.ReplaceAll(err.Error(), "\n", "; "), true)
+	}
+	o.typed = u
+	s.add(o)
 }
 
 // service returns a valid Service of the files, or nil.

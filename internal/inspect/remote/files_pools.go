@@ -1,0 +1,63 @@
+package remote
+
+import (
+	"context"
+	"slices"
+
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/loadbalancer/ipam"
+	"minato/internal/model"
+	"minato/internal/source/manifest"
+)
+
+// planFiles returns the cluster of some manifests. If they have pools, Services get their addresses from these.
+func planFiles(ctx context.Context, set *manifest.Set) (*Cluster, error) {
+	c, err := Planned(ctx, set.Objects, set.Unseen)
+	if err != nil || c.World.Snapshot.LoadBalancing == nil {
+		return c, err
+	}
+	allocate(set, c.World.Snapshot)
+	if c, err = Planned(ctx, set.Objects, set.Unseen); err == nil {
+		c.World.Snapshot = withAnnouncedPools(c.World.Snapshot)
+	}
+	return c, err
+}
+
+// allocate replaces the made-up load balancer addresses. Its problems are only warnings, because the cluster may have
+// further pools and advertisements.
+func allocate(set *manifest.Set, s *model.Snapshot) {
+	pending := s.With(func(e *model.Edit) {
+		for svc := range s.Services() {
+			created := *svc
+			created.LoadBalancerAddrs, created.LoadBalancer.Author = nil, model.ByMinato // as with an empty status
+			e.SetService(&created)
+		}
+	})
+	for _, d := range ipam.Allocate(pending, nil).Decisions {
+		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() {
+			set.SetBalancerAddrs(d.Service, d.Addrs)
+		}
+		if d.Problem != "" && s.LoadBalancing.Problem == "" { // an invalid pool gets one warning, not one for each Service
+			set.Warn("Service", d.Service, "with only the pools in the files: "+d.Problem)
+		}
+	}
+	for _, n := range s.LoadBalancing.Notes {
+		if n.Reason == model.InvalidConfig || n.Reason == model.NotAdvertised { // the others may be about the nodes
+			set.Warn(n.Object.Kind, n.Object.Name, n.Text)
+		}
+	}
+}
+
+// withAnnouncedPools leaves out the pools with an address that the made-up node does not announce. A real node may: it
+// has other labels, and there may be peers and advertisements that are not in the files.
+func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
+	unknown := map[string]bool{}
+	for _, a := range announce.New(s).Announcements() {
+		if entries, _ := a.Entries(); a.Node == "" && len(entries) == 0 {
+			unknown[a.Pool] = true
+		}
+	}
+	l := *s.LoadBalancing
+	l.Pools = slices.DeleteFunc(slices.Clone(l.Pools), func(p model.Pool) bool { return unknown[p.Name] })
+	return s.With(func(e *model.Edit) { e.SetLoadBalancing(&l) })
+}
