@@ -8,7 +8,7 @@ import (
 
 // test/chart checks that the chart makes this file of the values that `migrate ingress` prints.
 func TestTheSettingsThatMigrateIngressPrintsAreAccepted(t *testing.T) {
-	text, err := os.ReadFile("../../internal/inspect/remote/testdata/installation/agent.yaml")
+	text, err := os.ReadFile("../../internal/migrate/ingress/testdata/agent.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 	"minato/internal/cli/doctor"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/flows"
-	"minato/internal/inspect/remote"
 	"minato/internal/inspect/verify"
+	"minato/internal/migrate/ingress"
 	"minato/internal/migrate/survey"
 	"minato/internal/run/instance"
 	"minato/internal/sys/controlsocket"
@@ -83,7 +83,7 @@ func TestPromisesOfJSON(t *testing.T) {
 	today.AddJSON("flows", reflect.TypeFor[flows.Flow]())
 	today.AddJSON("image list", reflect.TypeOf((*controlsocket.Client).Images).Out(0))
 	today.AddJSON("migrate cluster", reflect.TypeFor[survey.Report]())
-	today.AddJSON("migrate ingress", reflect.TypeOf(remote.MigrateIngresses).Out(0))
+	today.AddJSON("migrate ingress", reflect.TypeOf(ingress.Check).Out(0))
 	today.AddJSON("node list", reflect.TypeOf((*options).nodes).Out(0))
 	today.AddJSON("verify", reflect.TypeFor[verify.Report]())
 	today.AddJSON("instance.json", reflect.TypeFor[instance.Config]())

@@ -12,7 +12,7 @@ import (
 // The tests of `migrate ingress` keep values.yaml current, and those of minato-agent read agent.yaml.
 func TestTheValuesThatMigrateIngressPrintsMakeAClassEach(t *testing.T) {
 	read := func(name string) string {
-		text, err := os.ReadFile("../../internal/inspect/remote/testdata/installation/" + name)
+		text, err := os.ReadFile("../../internal/migrate/ingress/testdata/" + name)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,8 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"minato/internal/inspect/remote"
+	"minato/internal/migrate/ingress"
 	"minato/internal/model"
+	"minato/internal/source/kube"
 )
 
 // exitLossy is the exit code of `migrate ingress --strict` if anything differs or is closed.
@@ -59,7 +60,7 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 	return c
 }
 
-func (f *migrateIngressFlags) read(c *cobra.Command) (remote.Migration, error) {
+func (f *migrateIngressFlags) read(c *cobra.Command) (ingress.Migration, error) {
 	var misuse string
 	switch {
 	case f.values && c.Flags().Changed("output"):
@@ -67,13 +68,17 @@ func (f *migrateIngressFlags) read(c *cobra.Command) (remote.Migration, error) {
 	case len(f.files) > 0 && f.target.Kubeconfig+f.target.Context != "":
 		misuse = "-f reads no cluster, so it takes neither --kubeconfig nor --context"
 	case len(f.files) > 0:
-		return remote.MigrateFiles(c.Context(), f.files, c.InOrStdin(), f.namespace, f.policy)
+		return ingress.CheckFiles(c.Context(), f.files, c.InOrStdin(), f.namespace, f.policy)
 	case f.namespace != "":
 		misuse = "-n needs -f; in a cluster, the Ingresses of all namespaces are checked"
 	default:
-		return remote.MigrateIngresses(c.Context(), f.target.Kubeconfig, f.target.Context, f.policy)
+		api, err := kube.UserClient(f.target.Kubeconfig, f.target.Context)
+		if err != nil {
+			return ingress.Migration{}, err
+		}
+		return ingress.Check(c.Context(), api, f.policy)
 	}
-	return remote.Migration{}, UsageError(errors.New(misuse))
+	return ingress.Migration{}, UsageError(errors.New(misuse))
 }
 
 func (f *migrateIngressFlags) run(c *cobra.Command) error {

@@ -42,19 +42,10 @@ func ReadFiles(ctx context.Context, paths []string, stdin io.Reader, namespace s
 
 // Err lists the documents that cannot be read, and the objects that the API would reject.
 func (f *Files) Err() error {
-	if all := f.problems(false); len(all) > 0 {
+	if all := f.set.Errors(); len(all) > 0 {
 		return errors.New("the manifests have errors:\n  " + strings.Join(all, "\n  "))
 	}
 	return nil
-}
-
-func (f *Files) problems(warnings bool) (all []string) {
-	for _, p := range f.set.Problems {
-		if p.Warning == warnings {
-			all = append(all, p.String())
-		}
-	}
-	return all
 }
 
 // Explain answers a question from the objects that could be read.
@@ -85,7 +76,7 @@ func (f *Files) Explain(q explain.Query) (explain.Result, error) {
 	if len(backends) > 0 && !slices.ContainsFunc(backends, runs) {
 		r.Doubt = cmp.Or(r.Doubt, "its workload has `replicas: 0`, so there is no pod until something scales it up")
 	}
-	r.NotChecked.Add(model.Unchecked.Each(f.unread()...)...)
+	r.NotChecked.Add(model.Unchecked.Each(f.set.Unread()...)...)
 	r.NotChecked.Add(model.Unchecked.Findingf(
 		"the real cluster and its other objects: here every pod is ready and on one node, and the addresses are made up"))
 	return r, nil
@@ -119,7 +110,7 @@ func (f *Files) isScaledToZero(pod string) bool {
 func (f *Files) Check() explain.Report {
 	r := f.cluster.Check("")
 	findings, unknownPorts := r.Findings, map[string]bool{}
-	r.Findings, r.Errors = []explain.Finding{}, append(f.problems(false), r.Errors...)
+	r.Findings, r.Errors = []explain.Finding{}, append(f.set.Errors(), r.Errors...)
 	for s := range f.cluster.World.Snapshot.Services() {
 		if f.set.Position("Service", s.Name.Namespace, s.Name.Name, "") == "" {
 			r.Services--
@@ -156,7 +147,7 @@ func (f *Files) Check() explain.Report {
 	for i, note := range r.Notes {
 		r.Notes[i].Position = f.set.Position(note.Kind, note.Namespace, note.Name, note.Field)
 	}
-	r.NotChecked = append(r.NotChecked, f.unread()...)
+	r.NotChecked = append(r.NotChecked, f.set.Unread()...)
 	return r
 }
 
@@ -193,26 +184,6 @@ func (f *Files) usedWithoutDNS(name model.ServiceName) string {
 		return ""
 	}
 	return "pods cannot resolve its name, but the controller of " + route + " may connect to the address"
-}
-
-// unread names the parts of the files that no answer has used.
-func (f *Files) unread() []string {
-	all := f.problems(true)
-	if kinds := f.set.UnknownKinds; len(kinds) > 0 {
-		all = append(all, "objects of other kinds: "+firstFew(kinds))
-	}
-	if files := f.set.Skipped; len(files) > 0 {
-		all = append(all, "files without a Kubernetes object: "+firstFew(files))
-	}
-	return all
-}
-
-func firstFew(names []string) string {
-	const few = 8
-	if len(names) > few {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:few], ", "), len(names)-few)
-	}
-	return strings.Join(names, ", ")
 }
 
 // kubectlHint is the part of a sentence that tells how to look at a cluster. For manifests there is none.

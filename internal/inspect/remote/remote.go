@@ -1,5 +1,4 @@
-// Package remote explains the connections of any cluster from outside of it, and says how minato would serve its
-// Ingresses.
+// Package remote explains the connections of any cluster from outside of it.
 //
 // It reads the cluster's objects with the account of a kubeconfig, and computes the answer on the user's own machine.
 // It changes nothing in the cluster. The answer says what could not be read, and where the cluster's own programs may

@@ -67,7 +67,7 @@ func (p minatoPods) editSettings(ctx context.Context, change func(*metav1.Object
 	_, err := edit(ctx, p.mover, core.Namespaces(), p.namespace(),
 		func(o *corev1.Namespace) error { change(&o.ObjectMeta); return nil })
 	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
-		if name, _ := model.ParseObjectName(p.Old.Flags[flag]); name.Name != "" && err == nil {
+		if name, _ := model.ParseObjectName(p.Old.Flags.Value(flag)); name.Name != "" && err == nil {
 			_, err = edit(ctx, p.mover, core.ConfigMaps(name.Namespace), name.Name,
 				func(o *corev1.ConfigMap) error { change(&o.ObjectMeta); return nil })
 			err = absentIsFine(err)

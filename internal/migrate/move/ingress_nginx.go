@@ -157,7 +157,7 @@ const placeholderLabel = "minato.io/placeholder"
 // addPlaceholders keeps the address in the status of the Ingresses. A pod of ingress-nginx removes it when it ends,
 // unless another pod has the same labels, and external-dns would then delete the records.
 func (p nginxPods) addPlaceholders(ctx context.Context) error {
-	if p.Old.Flags["update-status"] == "false" || p.Old.Flags["update-status-on-shutdown"] == "false" {
+	if p.Old.Flags.Is("update-status", false) || p.Old.Flags.Is("update-status-on-shutdown", false) {
 		return nil
 	}
 	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {

@@ -188,6 +188,7 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 	for _, d := range slices.Concat(c.CoreDNS(), c.ingressDeployments()) {
 		mounted(d.Namespace, &d.Spec.Template.Spec)
 	}
+	c.controllersWith(func(namespace, name string) map[string]string { add(namespace, name); return nil })
 	for _, d := range c.running("cilium-agent") {
 		add(d.Namespace, "cilium-config")
 	}

@@ -17,6 +17,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/installation"
 	"minato/internal/source/nginx"
 )
 
@@ -29,45 +30,25 @@ const (
 	classLabel = "minato.io/class"
 )
 
-// Flags are those of ingress-nginx, without their dashes.
-type Flags map[string]string
-
-func flagsOf(args []string) Flags {
-	all := Flags{}
-	for _, f := range nginx.SplitFlags(args) {
-		all[f.Name] = f.Value
-	}
-	return all
-}
-
-// Port returns the number in a flag.
-func (f Flags) Port(name string, usual int32) int32 {
-	if n, err := strconv.ParseUint(f[name][strings.LastIndex(f[name], ":")+1:], 10, 16); err == nil {
-		return int32(n)
-	}
-	return usual
-}
-
 // Controller is an installation of ingress-nginx.
 type Controller struct {
 	metav1.Object // a *appsv1.Deployment or a *appsv1.DaemonSet
 	Selector      *metav1.LabelSelector
 	Template      *corev1.PodTemplateSpec
-	Flags         Flags
+	Flags         nginx.Flags
 	Stopped       bool
 	container     *corev1.Container
 }
 
 // controllers returns the installations of ingress-nginx, also stopped ones.
-func (c *Cluster) controllers() (all []*Controller) {
+func (c *Cluster) controllers() []*Controller { return c.controllersWith(c.data) }
+
+// controllersWith takes the ConfigMaps with the variables of their flags from data.
+func (c *Cluster) controllersWith(data func(namespace, name string) map[string]string) (all []*Controller) {
 	add := func(o metav1.Object, selector *metav1.LabelSelector, t *corev1.PodTemplateSpec, stopped bool) {
-		for i, container := range t.Spec.Containers {
-			line := strings.Join(slices.Concat(container.Command, container.Args), " ")
-			if strings.Contains(line, "nginx-ingress-controller") {
-				flags := flagsOf(strings.Fields(strings.ReplaceAll(line, "$(POD_NAMESPACE)", o.GetNamespace())))
-				all = append(all, &Controller{o, selector, t, flags, stopped, &t.Spec.Containers[i]})
-				return
-			}
+		if p := installation.FindProgram(&t.Spec); p != nil {
+			flags := p.Flags(o.GetNamespace(), func(name string) map[string]string { return data(o.GetNamespace(), name) })
+			all = append(all, &Controller{o, selector, t, flags, stopped, p.Container})
 		}
 	}
 	for i := range c.Deployments {
@@ -199,18 +180,18 @@ func (c *Cluster) service(name string) *corev1.Service {
 func (t *TakeOver) replaces(c *Controller) bool {
 	return slices.ContainsFunc(t.policy.TakenOver(), func(class string) bool {
 		configMap, _ := t.policy.ConfigMapOf(class)
-		service := t.flags(class)["publish-service"]
+		service := t.flags(class).Value("publish-service")
 		return strings.HasPrefix(t.published(class), c.GetNamespace()+"/") &&
-			(c.Flags["configmap"] == configMap.String() || service != "" && c.Flags["publish-service"] == service)
+			(c.Flags.Value("configmap") == configMap.String() || service != "" && c.Flags.Value("publish-service") == service)
 	})
 }
 
-func (t *TakeOver) flags(class string) Flags { return flagsOf(t.policy.FlagsOf(class)) }
+func (t *TakeOver) flags(class string) nginx.Flags { return nginx.SplitFlags(t.policy.FlagsOf(class)) }
 
 // published returns the Service whose address minato gives the Ingresses of a class after the switch.
 func (t *TakeOver) published(class string) string {
 	configMap, _ := t.policy.ConfigMapOf(class)
-	return cmp.Or(t.flags(class)["publish-service"], configMap.String())
+	return cmp.Or(t.flags(class).Value("publish-service"), configMap.String())
 }
 
 // Moved reports whether a switch has begun to lead the Services to minato.
@@ -225,7 +206,7 @@ func (t *TakeOver) pending() bool { return t.Pods != nil && t.Old != nil && !t.O
 func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
 	class := source.Ingress(o).Class
 	return slices.ContainsFunc(t.policy.TakenOver(), func(own string) bool {
-		return own == class || class == "" && t.flags(own)["watch-ingress-without-class"] == "true"
+		return own == class || class == "" && t.flags(own).Is("watch-ingress-without-class", true)
 	})
 }
 

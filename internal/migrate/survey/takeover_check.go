@@ -8,30 +8,23 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"minato/internal/migrate/ingress"
 	"minato/internal/model"
-	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/source/kube"
 )
 
 // Outlook has what only the check of a pending take-over needs.
 type Outlook struct {
-	Closed             []string // the Ingresses that minato would close, as NAMESPACE/NAME
-	classes            []networkingv1.IngressClass
+	ingress.Verdict
 	oldNodes, ownNodes []string // with a running pod of ingress-nginx, and of minato
 }
 
 // readOutlook returns nil if something cannot be read.
 func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, t *TakeOver) *Outlook {
-	classes, err := client.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{})
-	if !c.found("IngressClasses", err) {
-		return nil
-	}
-	o := &Outlook{classes: classes.Items}
+	o := new(Outlook)
 	nodes := func(namespace string, of *metav1.LabelSelector) (names []string, ok bool) {
 		pods, err := client.CoreV1().Pods(namespace).List(ctx,
 			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(of)})
@@ -49,15 +42,11 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 	var oldRead, ownRead bool
 	o.oldNodes, oldRead = nodes(t.Old.GetNamespace(), t.Old.Selector)
 	o.ownNodes, ownRead = nodes(t.Pods.Namespace, t.Pods.Spec.Selector)
-	s, err := kube.ReadWith(ctx, client, t.policy)
+	var err error
+	o.Verdict, err = ingress.Judge(ctx, client, ingress.Switch{From: source.NameOf(t.Old), Class: t.Class,
+		Policy: t.policy})
 	if !c.found("the routes of class "+t.Class, err) || !oldRead || !ownRead {
 		return nil
-	}
-	plan := route.New(s)
-	for _, i := range where(c.Ingresses, t.Serves) {
-		if name := source.NameOf(i); plan.Findings(name).Has(model.Closed) {
-			o.Closed = append(o.Closed, nameOf(i))
-		}
 	}
 	return o
 }
@@ -106,48 +95,22 @@ func checkTakeOvers(all *checker) {
 	}
 }
 
-// oldClasses returns the IngressClasses that ingress-nginx serves.
-func (c takeOverChecker) oldClasses() (names []string) {
-	for _, class := range c.classes {
-		if class.Spec.Controller == cmp.Or(c.Old.Flags["controller-class"], "k8s.io/ingress-nginx") ||
-			c.Old.Flags["ingress-class-by-name"] == "true" && class.Name == c.annotationClass() {
-			names = append(names, class.Name)
-		}
-	}
-	return names
-}
-
-func (c takeOverChecker) annotationClass() string {
-	return cmp.Or(c.Old.Flags["ingress-class"], "nginx")
-}
-
 func (c takeOverChecker) checkIngresses() {
 	if len(c.Closed) > 0 {
 		c.add(Blocks, "closed", "minato cannot give the protection of these Ingresses, and would answer with error 503: "+
 			Some(c.Closed), "`minato migrate ingress` gives the reasons")
 	}
-	old := c.oldClasses()
-	var lost, gained []string
-	for _, o := range c.Ingresses {
-		class, namespace := source.Ingress(&o).Class, c.Old.Flags["watch-namespace"]
-		served := class == c.annotationClass() || class == "" && c.Old.Flags["watch-ingress-without-class"] == "true"
-		if field := o.Spec.IngressClassName; field != nil {
-			served = slices.Contains(old, *field)
-		}
-		switch watched := namespace == "" || namespace == o.Namespace; {
-		case watched && served && !c.Serves(&o):
-			lost = append(lost, nameOf(&o))
-		case watched && !served && c.Serves(&o):
-			gained = append(gained, nameOf(&o))
-		}
+	if len(c.NotRead) > 0 {
+		c.add(Note, "not-checked", "not checked, and taken to be in order: "+strings.Join(c.NotRead, "; "),
+			"run it with an account that may read them")
 	}
 	advice := "give each installation of ingress-nginx pods of its own, with its classes in " +
 		c.value("config.take-over-class")
-	if len(lost) > 0 {
-		c.add(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+Some(lost), advice)
+	if len(c.Lost) > 0 {
+		c.add(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+Some(c.Lost), advice)
 	}
-	if len(gained) > 0 {
-		c.add(Blocks, "classes", "Ingresses that ingress-nginx does not serve would answer at its address: "+Some(gained),
+	if len(c.Gained) > 0 {
+		c.add(Blocks, "classes", "Ingresses that ingress-nginx does not serve would answer at its address: "+Some(c.Gained),
 			advice)
 	}
 }
@@ -162,21 +125,21 @@ func (c takeOverChecker) checkStatus() {
 		own, old := c.flags(class), c.Old.Flags
 		moves := slices.ContainsFunc(c.Services, func(s *corev1.Service) bool { return nameOf(s) == c.published(class) })
 		switch {
-		case len(c.Services) == 0 || old["update-status"] == "false":
+		case len(c.Services) == 0 || old.Is("update-status", false):
 			return
 		case !moves:
 			c.add(Blocks, "status", "the Ingresses would show the address of minato's own Service",
 				advice(service, nameOf(c.Services[0])))
-		case old[fixed] != "" && own[fixed] != old[fixed]:
-			c.add(Blocks, "status", "the Ingresses would no longer show "+old[fixed], advice(fixed, old[fixed]))
-		case own[fixed] != "":
+		case old.Value(fixed) != "" && own.Value(fixed) != old.Value(fixed):
+			c.add(Blocks, "status", "the Ingresses would no longer show "+old.Value(fixed), advice(fixed, old.Value(fixed)))
+		case own.Value(fixed) != "":
 			continue
-		case old[service] == "":
+		case old.Value(service) == "":
 			c.add(Blocks, "status", "the Ingresses show the addresses of nodes, and would show that of Service "+
 				c.published(class), advice(fixed, "ADDRESS,ADDRESS"))
-		case old[service] != c.published(class):
-			c.add(Blocks, "status", "the Ingresses would no longer show the address of Service "+old[service],
-				advice(service, old[service]))
+		case old.Value(service) != c.published(class):
+			c.add(Blocks, "status", "the Ingresses would no longer show the address of Service "+old.Value(service),
+				advice(service, old.Value(service)))
 		default:
 			continue
 		}

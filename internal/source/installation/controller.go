@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -19,8 +18,9 @@ import (
 
 // Controller is one installation of ingress-nginx.
 type Controller struct {
-	Workload string // such as "Deployment ingress-nginx/controller"; empty if the Controller is only assumed
-	Flags    []nginx.Flag
+	Workload string           // such as "Deployment ingress-nginx/controller"; empty if the Controller is only assumed
+	Name     model.ObjectName // of the Workload
+	Flags    nginx.Flags
 	// Classes are those that minato must take over in its place. The first one is the main class.
 	Classes        []string
 	IngressClasses []string // the Classes that exist as objects
@@ -41,28 +41,6 @@ type Controller struct {
 
 // Toleration is that of a pod, for packages that use no types of Kubernetes.
 type Toleration = corev1.Toleration
-
-// Flag returns the value of a flag; empty if it is not given.
-func (c *Controller) Flag(name string) (value string) {
-	for _, f := range c.Flags {
-		if f.Name == name {
-			value = f.Value
-		}
-	}
-	return value
-}
-
-func (c *Controller) switchedOn(flag string) bool {
-	on, _ := strconv.ParseBool(c.Flag(flag))
-	return on
-}
-
-func (c *Controller) port(flag string, otherwise int32) int32 {
-	if n, err := strconv.ParseUint(c.Flag(flag), 10, 16); err == nil {
-		return int32(n)
-	}
-	return otherwise
-}
 
 func (c *Cluster) findControllers(ctx context.Context) error {
 	slices.SortFunc(c.ingresses,
@@ -98,25 +76,26 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	return nil
 }
 
-func (c *Cluster) controller(w *workload, flags []nginx.Flag) *Controller {
+func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	spec := w.template.Spec
-	out := &Controller{Workload: fmt.Sprint(w.kind, " ", w.name), Flags: flags, HostNetwork: spec.HostNetwork,
-		Replicas: ptr.Deref(w.replicas, 0), EveryNode: w.kind == daemonSet, NodeSelector: spec.NodeSelector,
+	out := &Controller{Workload: fmt.Sprint(w.kind, " ", w.name), Name: w.name, Flags: flags,
+		HostNetwork: spec.HostNetwork,
+		Replicas:    ptr.Deref(w.replicas, 0), EveryNode: w.kind == daemonSet, NodeSelector: spec.NodeSelector,
 		Tolerations: spec.Tolerations}
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil && w.kind != "Pod" {
 		out.NodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
 	}
-	out.HTTPPort, out.HTTPSPort = out.port("http-port", 80), out.port("https-port", 443)
-	for _, p := range w.container.Ports {
+	out.HTTPPort, out.HTTPSPort = out.Flags.Port("http-port", 80), out.Flags.Port("https-port", 443)
+	for _, p := range w.Container.Ports {
 		if p.HostPort != 0 {
 			out.HostPorts = append(out.HostPorts, Port{p.HostPort, p.ContainerPort, p.Protocol == corev1.ProtocolUDP})
 		}
 	}
 	out.Services = c.servicesOf(w, out)
-	annotation := cmp.Or(out.Flag("ingress-class"), "nginx")
+	annotation := cmp.Or(out.Flags.Value("ingress-class"), "nginx")
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
-		if c.ControllerOf(name) == cmp.Or(out.Flag("controller-class"), "k8s.io/ingress-nginx") ||
-			name == annotation && out.switchedOn("ingress-class-by-name") {
+		if c.ControllerOf(name) == cmp.Or(out.Flags.Value("controller-class"), "k8s.io/ingress-nginx") ||
+			name == annotation && out.Flags.Is("ingress-class-by-name", true) {
 			out.Classes = append(out.Classes, name)
 		}
 	}
@@ -148,9 +127,9 @@ func (c *Cluster) assumeControllers() {
 // annotation, whose value must be that of --ingress-class.
 func (c *Cluster) assignIngresses(to *Controller, annotation string) {
 	to.Ingresses = map[model.IngressName]*model.Ingress{}
-	own, namespace := slices.Clone(to.Classes), to.Flag("watch-namespace")
+	own, namespace := slices.Clone(to.Classes), to.Flags.Value("watch-namespace")
 	for n, i := range c.Ingresses {
-		serves := i.Class == annotation || i.Class == "" && to.switchedOn("watch-ingress-without-class")
+		serves := i.Class == annotation || i.Class == "" && to.Flags.Is("watch-ingress-without-class", true)
 		if field := c.ingresses[n].Spec.IngressClassName; field != nil {
 			serves = slices.Contains(own, *field)
 		}

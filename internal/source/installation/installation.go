@@ -183,3 +183,15 @@ func (c *Cluster) NotRead() (all []string) {
 	slices.Sort(all)
 	return all
 }
+
+// Lacks reports whether NotRead has one of these kinds.
+func (c *Cluster) Lacks(kinds ...string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for k := range c.notRead {
+		if slices.Contains(kinds, k.kind) {
+			return true
+		}
+	}
+	return false
+}

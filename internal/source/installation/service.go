@@ -45,16 +45,16 @@ func (c *Cluster) servicesOf(w *workload, controller *Controller) (all []Service
 			!labels.ValidatedSetSelector(o.Spec.Selector).Matches(labels.Set(w.template.Labels)) {
 			continue
 		}
-		s := service(o, w.container)
+		s := service(o, w.Container)
 		if slices.ContainsFunc(s.Ports, func(p Port) bool {
 			return p.Target == controller.HTTPPort || p.Target == controller.HTTPSPort ||
-				s.Type != string(corev1.ServiceTypeClusterIP) && p.Target != controller.port("healthz-port", 10254)
+				s.Type != string(corev1.ServiceTypeClusterIP) && p.Target != controller.Flags.Port("healthz-port", 10254)
 		}) {
 			all = append(all, s)
 		}
 	}
 	rank := func(s Service) int {
-		if s.Name.String() == controller.Flag("publish-service") {
+		if s.Name.String() == controller.Flags.Value("publish-service") {
 			return -1
 		}
 		return slices.Index([]string{"LoadBalancer", "NodePort", "ClusterIP"}, s.Type)

@@ -20,21 +20,34 @@ const (
 
 // workload runs ingress-nginx.
 type workload struct {
-	kind      string
-	name      model.ObjectName
-	template  corev1.PodTemplateSpec
-	replicas  *int32 // nil or 0: unknown
-	container *corev1.Container
+	kind     string
+	name     model.ObjectName
+	template corev1.PodTemplateSpec
+	replicas *int32 // nil or 0: unknown
+	*Program
+}
+
+// Program is ingress-nginx in a pod.
+type Program struct {
+	Container *corev1.Container
 	args      []string // after the name of the program
 }
 
 // images matches the images of ingress-nginx, also those of Bitnami and Rancher. F5's controller is "nginx-ingress".
 var images = regexp.MustCompile(`(ingress-nginx[/-]controller|` + program + `)(-chroot|-fips)?($|[:@])`)
 
-// appendWorkload appends w if it runs ingress-nginx. An installation can have any names and labels.
+// appendWorkload appends w if it runs ingress-nginx.
 func appendWorkload(all []*workload, w workload) []*workload {
-	for i := range w.template.Spec.Containers {
-		c := &w.template.Spec.Containers[i]
+	if w.Program = FindProgram(&w.template.Spec); w.Program == nil {
+		return all
+	}
+	return append(all, &w)
+}
+
+// FindProgram returns nil unless a pod runs ingress-nginx. An installation can have any names and labels.
+func FindProgram(pod *corev1.PodSpec) *Program {
+	for i := range pod.Containers {
+		c := &pod.Containers[i]
 		words := slices.Concat(c.Command, c.Args)
 		if shell := slices.Index(words, "-c"); shell >= 0 {
 			script := strings.Join(words[shell+1:], " ")
@@ -42,11 +55,10 @@ func appendWorkload(all []*workload, w workload) []*workload {
 		}
 		at := slices.IndexFunc(words, func(word string) bool { return path.Base(word) == program && word[0] == '/' })
 		if at >= 0 || images.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, program)) {
-			w.container, w.args = c, words[at+1:]
-			return append(all, &w)
+			return &Program{c, words[at+1:]}
 		}
 	}
-	return all
+	return nil
 }
 
 // owns reports whether a pod belongs to w. It compares names, because labels change from one version to the next.
@@ -79,29 +91,34 @@ func expand(text string, env map[string]string) string {
 	})
 }
 
-// flags returns the flags of a workload, with the variables that do not depend on the pod or on a Secret resolved.
-func (c *Cluster) flags(ctx context.Context, w *workload) (all []nginx.Flag, err error) {
-	env := map[string]string{"POD_NAMESPACE": w.name.Namespace}
-	dataOf := func(name string) map[string]string {
+// flags returns the flags of a workload.
+func (c *Cluster) flags(ctx context.Context, w *workload) (all nginx.Flags, err error) {
+	all = w.Flags(w.name.Namespace, func(name string) map[string]string {
 		var found ConfigMap
 		if err == nil {
 			found, err = c.ConfigMap(ctx, model.ObjectName{Namespace: w.name.Namespace, Name: name})
 		}
 		return found.Data
-	}
-	for _, from := range w.container.EnvFrom {
+	})
+	return all, err
+}
+
+// Flags resolves the variables that do not depend on the pod or on a Secret. dataOf reads a ConfigMap of the namespace.
+func (p *Program) Flags(namespace string, dataOf func(name string) map[string]string) nginx.Flags {
+	env := map[string]string{"POD_NAMESPACE": namespace}
+	for _, from := range p.Container.EnvFrom {
 		if from.ConfigMapRef != nil {
 			for key, value := range dataOf(from.ConfigMapRef.Name) {
 				env[from.Prefix+key] = value
 			}
 		}
 	}
-	for _, e := range w.container.Env {
+	for _, e := range p.Container.Env {
 		switch from := e.ValueFrom; {
 		case from == nil:
 			env[e.Name] = expand(e.Value, env)
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
-			env[e.Name] = w.name.Namespace
+			env[e.Name] = namespace
 		case from.ConfigMapKeyRef != nil:
 			if value, ok := dataOf(from.ConfigMapKeyRef.Name)[from.ConfigMapKeyRef.Key]; ok {
 				env[e.Name] = value
@@ -109,8 +126,8 @@ func (c *Cluster) flags(ctx context.Context, w *workload) (all []nginx.Flag, err
 		}
 	}
 	var args []string
-	for _, arg := range w.args {
+	for _, arg := range p.args {
 		args = append(args, expand(arg, env))
 	}
-	return nginx.SplitFlags(args), err
+	return nginx.SplitFlags(args)
 }

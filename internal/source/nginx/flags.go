@@ -36,8 +36,36 @@ func ProcessFlag(name string) bool { return listed(processFlags, name) }
 // Flag is a flag of ingress-nginx, without its dashes.
 type Flag struct{ Name, Value string }
 
+// Flags are those of one process, in their order.
+type Flags []Flag
+
+// Value returns the value of a flag; empty if it is not given.
+func (all Flags) Value(name string) (value string) {
+	for _, f := range all {
+		if f.Name == name {
+			value = f.Value
+		}
+	}
+	return value
+}
+
+// Is reports whether a switch is given with this value, in any spelling.
+func (all Flags) Is(name string, want bool) bool {
+	on, err := strconv.ParseBool(all.Value(name))
+	return err == nil && on == want
+}
+
+// Port returns the port in a flag, which may also have an address.
+func (all Flags) Port(name string, usual int32) int32 {
+	value := all.Value(name)
+	if n, err := strconv.ParseUint(value[strings.LastIndex(value, ":")+1:], 10, 16); err == nil {
+		return int32(n)
+	}
+	return usual
+}
+
 // SplitFlags returns the flags among the arguments of a container. It skips other words, such as the program's name.
-func SplitFlags(args []string) (all []Flag) {
+func SplitFlags(args []string) (all Flags) {
 	for n := 0; n < len(args); n++ {
 		if !strings.HasPrefix(args[n], "-") {
 			continue

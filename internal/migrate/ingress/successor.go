@@ -1,4 +1,4 @@
-package remote
+package ingress
 
 import (
 	"cmp"
@@ -38,10 +38,10 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	name, named := m.chosen.ConfigMapOf(s.mainClass())
 	switch {
 	case named:
-	case strings.Contains(c.Flag("configmap"), "$"): // "none" could drop its protection
+	case strings.Contains(c.Flags.Value("configmap"), "$"): // "none" could drop its protection
 		s.unread = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
 	case c.Workload != "":
-		name, _ = model.ParseObjectName(c.Flag("configmap")) // with an invalid name, ingress-nginx finds none either
+		name, _ = model.ParseObjectName(c.Flags.Value("configmap")) // with an invalid name, ingress-nginx finds none either
 	default: // minato looks for it
 		if err := try(); err != nil {
 			return nil, err
@@ -116,6 +116,19 @@ func (s *successor) title() string {
 }
 
 func (s *successor) skipsNamespace(class, namespace string) bool {
-	only := s.Flag("watch-namespace")
+	only := s.Flags.Value("watch-namespace")
 	return slices.Contains(s.Classes, class) && only != "" && only != namespace
 }
+
+// takes reports whether the class of an Ingress is taken over. A flag of ingress-nginx may still leave it out.
+func (s *successor) takes(i *model.Ingress) bool {
+	then := s.snapshot.Ingress(i.Name)
+	return then != nil && then.Adopted
+}
+
+func (s *successor) serves(i *model.Ingress) bool {
+	then := s.snapshot.Ingress(i.Name)
+	return then != nil && then.Served
+}
+
+func (s *successor) closes(i *model.Ingress) bool { return s.plan.Findings(i.Name).Has(model.Closed) }

@@ -1,19 +1,27 @@
-package remote
+package ingress
 
 import (
 	"bytes"
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/fake"
 
 	"minato/internal/model"
 	"minato/internal/source/nginx"
 )
 
+// cluster has only the Service shop/web.
+func cluster() *fake.Clientset {
+	return fake.NewClientset(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
+		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.5", Ports: []corev1.ServicePort{{Port: 80}}}})
+}
+
 func TestChecksTheIngressesOfACluster(t *testing.T) {
-	client := cluster(t)
+	client := cluster()
 	class, prefix := "nginx", networkingv1.PathTypePrefix
 	for name, annotations := range map[string]map[string]string{
 		"plain": nil, "rewritten": {"rewrite-target": "/"}, "passed": {"ssl-passthrough": "true"},
@@ -45,7 +53,7 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 	if _, err := client.NetworkingV1().Ingresses("team").Create(t.Context(), foreign, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	m, err := migrate(t.Context(), client, model.IngressPolicy{})
+	m, err := Check(t.Context(), client, model.IngressPolicy{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package remote
+package ingress
 
 import (
 	"errors"
@@ -36,7 +36,7 @@ func onSite(namespace, name, path string, annotations ...string) *networkingv1.I
 // verdict returns the result for Ingress shop/site, and the whole report.
 func verdict(t *testing.T, client *fake.Clientset, policy model.IngressPolicy) (result, report string) {
 	t.Helper()
-	m, err := migrate(t.Context(), client, policy)
+	m, err := Check(t.Context(), client, policy)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func TestVerdictsAboutProtection(t *testing.T) {
 		{objects: all{onSite("shop", "site", "/api", "allowlist-source-range", office),
 			onSite("shop", "all", "/(.*)", "rewrite-target", "/$1")}, want: Works, says: `hides the protected path "/api"`},
 	} {
-		client := cluster(t)
+		client := cluster()
 		for _, o := range c.objects {
 			if err := client.Tracker().Add(o); err != nil {
 				t.Fatal(err)
@@ -119,7 +119,7 @@ func TestVerdictsAboutProtection(t *testing.T) {
 }
 
 func TestNothingWorksForSureIfTheConfigMapMayNotBeRead(t *testing.T) {
-	client := cluster(t)
+	client := cluster()
 	if err := client.Tracker().Add(onSite("shop", "site", "/")); err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestTheReportSaysWhatTheAccountMayNotRead(t *testing.T) {
 		client.PrependReactor("*", resource, func(clienttesting.Action) (bool, runtime.Object, error) {
 			return true, nil, apierrors.NewForbidden(corev1.Resource(resource), "", errors.New("no right"))
 		})
-		m, err := migrate(t.Context(), client, model.IngressPolicy{})
+		m, err := Check(t.Context(), client, model.IngressPolicy{})
 		if err != nil || m.Lossless() != want.lossless || strings.Join(m.NotRead, "\n") != want.notRead {
 			t.Errorf("without %s: %v, %+v", resource, err, m)
 		}
@@ -163,7 +163,7 @@ func TestAFailureOfTheAPIIsNoResult(t *testing.T) {
 	client.PrependReactor("get", "secrets", func(clienttesting.Action) (bool, runtime.Object, error) {
 		return true, nil, errors.New("timeout")
 	})
-	if _, err := migrate(t.Context(), client, model.IngressPolicy{}); err == nil ||
+	if _, err := Check(t.Context(), client, model.IngressPolicy{}); err == nil ||
 		err.Error() != "read Secret shop/users: timeout" {
 		t.Errorf("got %v", err)
 	}

@@ -1,7 +1,8 @@
-package remote
+package ingress
 
 import (
 	"cmp"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -13,10 +14,17 @@ import (
 	"minato/internal/model"
 )
 
+var update = flag.Bool("update", false, "write the results into testdata")
+
+func document(apiVersion, kind, metadata, spec string) string {
+	return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {name: %s}, spec: {%s}}\n---\n", apiVersion, kind, metadata,
+		spec)
+}
+
 // test/chart renders values.yaml, and the tests of minato-agent read the result.
 func TestTheReportAndTheValuesOfAnInstallation(t *testing.T) {
-	const folder = "testdata/installation/"
-	m, err := MigrateFiles(t.Context(), []string{folder + "cluster.yaml"}, nil, "", model.IngressPolicy{})
+	const folder = "testdata/"
+	m, err := CheckFiles(t.Context(), []string{folder + "cluster.yaml"}, nil, "", model.IngressPolicy{})
 	if err != nil || len(m.Errors) > 0 {
 		t.Fatal(err, m.Errors)
 	}
@@ -117,7 +125,7 @@ func TestInstallationsInFiles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := strings.NewReader("---\n" + strings.Join(c.files, "\n---\n"))
-			m, err := MigrateFiles(t.Context(), []string{"-"}, files, "", model.IngressPolicy{})
+			m, err := CheckFiles(t.Context(), []string{"-"}, files, "", model.IngressPolicy{})
 			var text strings.Builder
 			if err = cmp.Or(err, m.WriteText(&text)); err != nil || len(m.Errors) > 0 {
 				t.Fatal(err, m.Errors)

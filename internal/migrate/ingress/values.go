@@ -1,4 +1,4 @@
-package remote
+package ingress
 
 import (
 	"cmp"
@@ -66,7 +66,7 @@ func flagsToKeep(c *installation.Controller) (all []string) {
 			f.Value = "hidden"
 		}
 		// After the switch, the status of the Ingresses shows this Service, or else the one named like the ConfigMap.
-		chooses := f.Name == "publish-service" && f.Value != c.Flag("configmap")
+		chooses := f.Name == "publish-service" && f.Value != c.Flags.Value("configmap")
 		if f.Value != "" && (chooses || !nginx.ProcessFlag(f.Name)) {
 			all = append(all, "--"+f.Name+"="+strings.Join(strings.Fields(f.Value), " "))
 		}

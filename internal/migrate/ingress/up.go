@@ -1,4 +1,4 @@
-package remote
+package ingress
 
 import (
 	"encoding/json"

@@ -1,4 +1,7 @@
-package remote
+// Package ingress judges a take-over from ingress-nginx. It plans the routes as minato's pods would, and compares them
+// with what each installation serves. Check chooses the settings of these pods, and Judge takes those of installed
+// ones. It only reads.
+package ingress
 
 import (
 	"cmp"
@@ -61,17 +64,8 @@ func (m Migration) Lossless() bool {
 		!slices.ContainsFunc(m.Controllers, func(c ControllerCheck) bool { return len(c.Differences) > 0 })
 }
 
-// MigrateIngresses checks the Ingresses of a kubeconfig's context. An empty file or context selects the one that
-// kubectl uses without a flag. policy has flags that the user has chosen for minato. It only reads.
-func MigrateIngresses(ctx context.Context, kubeconfig, context string, policy model.IngressPolicy) (Migration, error) {
-	client, err := kube.UserClient(kubeconfig, context)
-	if err != nil {
-		return Migration{}, err
-	}
-	return migrate(ctx, client, policy)
-}
-
-func migrate(ctx context.Context, client kube.API, policy model.IngressPolicy) (Migration, error) {
+// Check checks the Ingresses of a cluster. policy has flags that the user has chosen for minato.
+func Check(ctx context.Context, client kube.API, policy model.IngressPolicy) (Migration, error) {
 	cluster, err := installation.Read(ctx, client)
 	if err != nil {
 		return Migration{}, err
@@ -79,8 +73,8 @@ func migrate(ctx context.Context, client kube.API, policy model.IngressPolicy) (
 	return migrator{Cluster: cluster, chosen: policy}.check(ctx)
 }
 
-// MigrateFiles is MigrateIngresses for files, folders, and for "-" stdin. namespace is that of the objects without one.
-func MigrateFiles(ctx context.Context, paths []string, stdin io.Reader, namespace string,
+// CheckFiles is Check for files, folders, and for "-" stdin. namespace is that of the objects without one.
+func CheckFiles(ctx context.Context, paths []string, stdin io.Reader, namespace string,
 	policy model.IngressPolicy) (Migration, error) {
 	set, err := manifest.Read(paths, stdin, namespace)
 	if err != nil {
@@ -91,8 +85,7 @@ func MigrateFiles(ctx context.Context, paths []string, stdin io.Reader, namespac
 		return Migration{}, err
 	}
 	m, err := migrator{Cluster: cluster, chosen: policy, files: set}.check(ctx)
-	files := Files{set: set}
-	m.NotRead, m.Errors = append(m.NotRead, files.unread()...), files.problems(false)
+	m.NotRead, m.Errors = append(m.NotRead, set.Unread()...), set.Errors()
 	return m, err
 }
 
@@ -138,21 +131,20 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck {
 	c := IngressCheck{Ingress: i.Name.String(), Class: i.Class}
 	for _, s := range all {
-		then := s.snapshot.Ingress(i.Name)
-		switch served := then != nil && then.Served; {
+		switch {
 		case s.Ingresses[i.Name] == nil:
-			if served && !s.plan.Findings(i.Name).Has(model.Closed) {
+			if s.serves(i) && !s.closes(i) {
 				c.add(Differs, fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
 					"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.title()))
 			}
 		case len(s.Classes) == 0:
 			c.add(Differs, s.title()+" serves it, but has no class that minato could take over; give both an IngressClass")
-		case !served && i.Class != "" && !slices.Contains(s.Classes, i.Class):
+		case !s.serves(i) && i.Class != "" && !slices.Contains(s.Classes, i.Class):
 			c.add(Differs, fmt.Sprintf("%s serves it, but minato takes the annotation kubernetes.io/ingress.class for the "+
 				"IngressClass of that name; remove the annotation, and set spec.ingressClassName to %s", s.title(),
 				s.mainClass()))
 		default:
-			m.judge(&c, i.Name, s)
+			m.addFindings(&c, i, s)
 		}
 	}
 	class := cmp.Or(i.OtherClass, i.Class)
@@ -170,17 +162,16 @@ func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck 
 	return c
 }
 
-// judge adds the problems that the pods of a successor would report for an Ingress.
-func (m migrator) judge(c *IngressCheck, name model.IngressName, s *successor) {
+// addFindings adds the problems that the pods of a successor would report for an Ingress.
+func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *successor) {
 	c.add(Works, "")
-	findings := s.plan.Findings(name)
-	if findings.Has(model.Closed) {
+	if s.closes(i) {
 		c.add(Closed, "")
 	}
 	if s.unread != "" {
 		c.add(Differs, "the ConfigMap of ingress-nginx may protect or close this Ingress, but it was not read: "+s.unread)
 	}
-	for _, f := range findings {
+	for _, f := range s.plan.Findings(i.Name) {
 		switch {
 		case c.Result != Closed && f.Code == model.BackendMissing && m.files != nil &&
 			m.files.ServiceElsewhere(f.Cause.Namespace, f.Cause.Name) != "":
