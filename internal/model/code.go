@@ -53,6 +53,7 @@ const (
 const (
 	Unchecked       Code = "Unchecked"       // anything that a real connection would show
 	UncheckedPath   Code = "UncheckedPath"   // whether the backend knows a path with its prefix
+	UncheckedObject Code = "UncheckedObject" // a class, a Secret or a ConfigMap that an Ingress needs
 	UncheckedPolicy Code = "UncheckedPolicy" // policies that were not read
 	UncheckedDetour Code = "UncheckedDetour" // a service mesh or an HTTP proxy, which may take the connection
 )

@@ -48,10 +48,11 @@ const (
 
 // world is an API, and a node whose proxy serves the Ingresses in it. Pods have addresses in the node's namespace.
 type world struct {
-	t    *testing.T
-	node netns.NS
-	api  *fake.Clientset
-	pods int
+	t      *testing.T
+	node   netns.NS
+	api    *fake.Clientset
+	source *source.Builder
+	pods   int
 }
 
 func newWorld(t *testing.T) *world { return newWorldWith(t, model.IngressPolicy{}) }
@@ -72,6 +73,7 @@ func newWorldWith(t *testing.T, policy model.IngressPolicy, all ...runtime.Objec
 		t.Fatal(err)
 	}
 	objects, board, log, listening := source.NewBuilder(), new(status.Board), slog.New(slog.DiscardHandler), wake.New()
+	w.source = objects
 	objects.Update(func(b *source.Batch) { b.Policy.IngressPolicy = policy })
 	node := model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(nodeAddr)}}
 	server, err := proxy.New(proxy.Config{Netns: w.node, Addrs: node.Addrs, Default: certificate, Log: log,

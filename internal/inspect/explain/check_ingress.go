@@ -32,6 +32,7 @@ func (c *checker) ingress(i *model.Ingress) {
 	} else if i.Served {
 		c.ingressNotes(i, all)
 	}
+	c.unchecked(c.unreadFor(i).Texts()...)
 	if why := c.authFailure(&i.Policy); why != "" && i.Served {
 		c.found(model.AuthUnreachable, Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
 	}

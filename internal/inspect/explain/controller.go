@@ -35,7 +35,7 @@ func (w *World) unclaimed(i *model.Ingress) (why string, advice []string, certai
 		byDefault = byDefault || c.Default
 	}
 	switch {
-	case w.Classes == nil || len(advice) > 0:
+	case w.Classes == nil || len(advice) > 0 && (exists || w.Front.Name == ""): // minato warns of missing classes too
 		return "no controller has given it an address", advice, false
 	case len(w.Classes) == 0:
 		return "the cluster has no IngressClass, and no controller has given it an address",
@@ -162,6 +162,34 @@ func (t *trace) noController() bool {
 	return why != ""
 }
 
+// endUnclaimed ends a request for an Ingress that minato does not serve, and no other controller either. It returns
+// false for other connections.
+func (t *trace) endUnclaimed() bool {
+	if t.Foreign || t.to.ingress == nil {
+		return false
+	}
+	why, advice, certain := t.unclaimed(t.to.ingress)
+	if certain {
+		t.r.end(Refused, "nothing serves Ingress %s: %s", t.to.ingress.Name, why)
+		t.r.Advice = advice
+	}
+	return certain
+}
+
+// unreadFor lists the objects that an Ingress needs, and that a view from outside has not read.
+func (w *World) unreadFor(i *model.Ingress) (all model.Findings) {
+	a := cmp.Or(i.Policy.Access, new(model.Access))
+	if w.Foreign && (len(i.Policy.TLS.Secrets()) > 0 || a.Basic != nil ||
+		a.External != nil && a.External.HeaderMap.Name != "") {
+		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
+			"with an invalid one, all requests are refused"))
+	}
+	if _, known := w.Classes[i.Class]; w.Planned && !known && i.Class != "" {
+		all.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", i.Class))
+	}
+	return all
+}
+
 // controller checks the way to the controller that has a route. It returns false if the explanation has ended.
 func (t *trace) controller(r *table.Rule) bool {
 	i := t.Snapshot.Ingress(r.Source.ObjectName)
@@ -174,6 +202,7 @@ func (t *trace) controller(r *table.Rule) bool {
 		t.r.Doubt = fmt.Sprintf("Ingress %s may not be served: %s", i.Name, why)
 		t.r.Advice = append(t.r.Advice, advice...)
 	}
+	t.r.NotChecked.Add(t.unreadFor(i)...)
 	if r.Host == "" && strings.HasPrefix(t.Classes[i.Class].Controller, "nginx.org/") {
 		t.r.Doubt = cmp.Or(t.r.Doubt, "the controller of nginx.org rejects an Ingress with a rule that has no host")
 		t.r.advise("add a host to each rule of Ingress %s", i.Name)

@@ -48,6 +48,8 @@ func (t *trace) run() error {
 		return err
 	}
 	switch {
+	case t.endUnclaimed():
+		return nil
 	case (t.Front.Name == "" || t.Foreign) && t.to.url != nil &&
 		(t.to.ingress != nil || t.Planned && t.from.Kind == fromLAN && t.to.name != "" ||
 			t.routes("").Explain(t.to.url.Hostname(), "/", t.to.tls()).Host != ""):

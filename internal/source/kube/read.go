@@ -2,7 +2,6 @@ package kube
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,8 +12,6 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"minato/internal/model"
-	"minato/internal/source"
 	"minato/internal/text/caddytree"
 )
 
@@ -70,28 +67,6 @@ func CurrentContext() string {
 		return ""
 	}
 	return cfg.CurrentContext
-}
-
-// ReadWith returns the present state of a cluster in which minato need not run: Services, EndpointSlices, Nodes
-// and Ingresses. It treats every Ingress as a minato with these flags would after taking it over. The
-// Ingresses have no certificates. If the account lacks rights, the error names all of them.
-func ReadWith(ctx context.Context, client kubernetes.Interface, policy model.IngressPolicy) (*model.Snapshot, error) {
-	s, unread, err := source.Load(ctx, ReaderOf(client), source.Options{Jobs: source.Jobs{Nodes: true, Ingresses: true},
-		Policy: source.Policy{AdoptAll: true, IngressPolicy: policy}, NoSecrets: true,
-		Omit: func(in source.Input) bool { return in.Names != nil }})
-	var missing []string
-	for _, u := range unread {
-		if !u.Kind.Is(source.IngressClassKind, source.ConfigMapKind) {
-			missing = append(missing, u.Kind.Resource)
-		}
-	}
-	if len(missing) == 0 {
-		return s, err
-	}
-	slices.Sort(missing)
-	return nil, fmt.Errorf("this account may not read the %s of the whole cluster; an administrator can allow it with a "+
-		"ClusterRole: kubectl create clusterrole minato-explain --verb=get,list,watch --resource=%s",
-		strings.Join(missing, ", "), strings.Join(missing, ","))
 }
 
 // DomainIn returns the domain of a cluster's names in a Corefile, which may import files.
