@@ -79,7 +79,7 @@ func testTenants(t *testing.T, run terminal) {
 		"-n a shop --rule 'shop/*=web:80'" + annotation + "auth-url=http://auth.a.svc.cluster.local/",
 		"-n a rest --rule '/docs/*=web:80'",
 		"-n b thief --rule 'auth.a.svc.cluster.local/*=welcome:80' --rule 'node/*=node:10256'",
-		"-n b rest --rule '/b/*=welcome:80'" + annotation + "server-snippet='unknown on;'",
+		"-n b rest --rule '/b/*=welcome:80'" + annotation + "use-regex=true",
 		"-n b last --rule 'last/*=welcome:80'",
 	} {
 		run.await(t, create+args, "")
@@ -93,7 +93,8 @@ func testTenants(t *testing.T, run terminal) {
 	for _, c := range []struct{ name, request, want string }{
 		{"no other namespace answers for auth-url", ingress + " -H Host:shop", "401"},
 		{"no ExternalName leads to a port of minato", ingress + "/livez -H Host:node", "503"},
-		{"a snippet leaves the rules of others open", ingress + "/docs/", "200"},
+		{"a rule without a host keeps its path", ingress + "/docs/", "200"},
+		{"use-regex leaves the rules of others alone", ingress + "/DOCS/", "404"},
 		{"ExternalAuth keeps a stranger out", public + "/login", "401"},
 		{"ExternalAuth lets a user in", public + "/login -u me:me", "200"},
 	} {
