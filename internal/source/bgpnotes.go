@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"minato/internal/model"
+	"minato/internal/text/plural"
 )
 
 // The notes about settings for BGP that are valid, but have no effect beside the other objects.
@@ -186,11 +187,8 @@ func (c *customPools) noteUnadvertised(p *model.Pool) {
 // fewNames quotes the first few of many names.
 func fewNames(all []string) string {
 	var quoted []string
-	for _, name := range all[:min(len(all), 5)] {
+	for _, name := range all {
 		quoted = append(quoted, fmt.Sprintf("%.60q", name))
 	}
-	if more := len(all) - len(quoted); more > 0 {
-		quoted = append(quoted, fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(quoted, ", ")
+	return strings.Join(plural.Few(quoted, 5), ", ")
 }

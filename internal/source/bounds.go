@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/source/nginx"
+	"minato/internal/text/plural"
 	"minato/internal/text/regexsize"
 )
 
@@ -106,9 +107,7 @@ func checkIngressSize(o *networkingv1.Ingress) error {
 
 // fewReasons shortens the reasons for closing an Ingress, because each of its routes repeats them.
 func fewReasons(all []string) []string {
-	if more := len(all) - maxWarnings; more > 0 {
-		all = append(all[:maxWarnings], fmt.Sprintf("and %d more", more))
-	}
+	all = plural.Few(all, maxWarnings)
 	for i, reason := range all {
 		all[i] = fmt.Sprintf("%.500s", reason)
 	}

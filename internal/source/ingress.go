@@ -2,7 +2,6 @@ package source
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/nginx"
+	"minato/internal/text/plural"
 )
 
 // IngressController is spec.controller of the IngressClasses whose Ingresses minato serves.
@@ -177,12 +177,7 @@ func overrides(all map[string]string) model.Overrides {
 		SatisfyAny: strings.Trim(all[nginx.Prefix+"satisfy"], " \t\r") == "any"}
 }
 
-func shortened(names []string) string {
-	if more := len(names) - maxWarnings; more > 0 {
-		names = append(names[:maxWarnings], fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(names, ", ")
-}
+func shortened(names []string) string { return strings.Join(plural.Few(names, maxWarnings), ", ") }
 
 // addAliases adds rules for other names of the hosts. With www, requests for the host with "www." are redirected to the
 // one without it, or the reverse.

@@ -12,6 +12,7 @@ import (
 	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
 	"minato/internal/statuswriter/events"
+	"minato/internal/text/plural"
 )
 
 // servedElsewhere is the reason of Events about Services that minato leaves to another load balancer.
@@ -124,10 +125,4 @@ func unmet(p *ipam.Plan) string {
 }
 
 // summary joins the first few of many texts.
-func summary(all []string) string {
-	const shown = 3
-	if more := len(all) - shown; more > 0 {
-		all = append(slices.Clip(all[:shown]), fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(all, "; ")
-}
+func summary(all []string) string { return strings.Join(plural.Few(all, 3), "; ") }

@@ -155,10 +155,4 @@ func Join(components []Component, separator string) string {
 }
 
 // Some writes the first names of a list that can be long.
-func Some(names []string) string {
-	const most = 4
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
-}
+func Some(names []string) string { return plural.List(names, 4) }

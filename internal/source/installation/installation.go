@@ -24,6 +24,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/source/manifest"
+	"minato/internal/text/plural"
 )
 
 // Cluster has the objects on which Ingresses depend.
@@ -174,10 +175,7 @@ func (c *Cluster) NotRead() (all []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for k, names := range c.notRead {
-		names = slices.Compact(slices.Sorted(slices.Values(names)))
-		if len(names) > few {
-			names = append(names[:few], fmt.Sprintf("and %d more", len(names)-few))
-		}
+		names = plural.Few(slices.Compact(slices.Sorted(slices.Values(names))), few)
 		all = append(all, strings.TrimSpace(k.kind+" "+strings.Join(names, ", "))+": "+k.why)
 	}
 	slices.Sort(all)

@@ -1,9 +1,6 @@
 package manifest
 
-import (
-	"fmt"
-	"strings"
-)
+import "minato/internal/text/plural"
 
 // Errors lists the documents that cannot be read, and the objects that the API would reject.
 func (s *Set) Errors() []string { return s.problems(false) }
@@ -21,18 +18,10 @@ func (s *Set) problems(warnings bool) (all []string) {
 func (s *Set) Unread() []string {
 	all := s.problems(true)
 	if kinds := s.UnknownKinds; len(kinds) > 0 {
-		all = append(all, "objects of other kinds: "+firstFew(kinds))
+		all = append(all, "objects of other kinds: "+plural.List(kinds, 8))
 	}
 	if files := s.Skipped; len(files) > 0 {
-		all = append(all, "files without a Kubernetes object: "+firstFew(files))
+		all = append(all, "files without a Kubernetes object: "+plural.List(files, 8))
 	}
 	return all
-}
-
-func firstFew(names []string) string {
-	const few = 8
-	if len(names) > few {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:few], ", "), len(names)-few)
-	}
-	return strings.Join(names, ", ")
 }

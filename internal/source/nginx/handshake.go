@@ -2,11 +2,11 @@ package nginx
 
 import (
 	"crypto/tls"
-	"fmt"
 	"slices"
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/plural"
 )
 
 // readTLS reads the keys of the ConfigMap about TLS. They only narrow what minato agrees to, so the settings of one
@@ -116,10 +116,7 @@ func rarelyUsed(word string) bool {
 
 // reportMissing reports the words of a list that minato does not support. left says that it supports others.
 func (r *reader) reportMissing(name string, unknown []string, left bool) {
-	const shown = 3
-	if more := len(unknown) - shown; more > 0 {
-		unknown = append(unknown[:shown], fmt.Sprintf("and %d more", more))
-	}
+	unknown = plural.Few(unknown, 3)
 	if !left {
 		r.problem(name, "minato supports none of these, and uses its usual ones")
 	} else if len(unknown) > 0 {

@@ -15,3 +15,19 @@ func Of(n int, thing string) string {
 	}
 	return strconv.Itoa(n) + " " + thing
 }
+
+// Few returns the first ones of many texts, and then one such as "and 3 more".
+func Few(all []string, most int) []string {
+	if len(all) <= most {
+		return all
+	}
+	return append(all[:most:most], "and "+strconv.Itoa(len(all)-most)+" more")
+}
+
+// List is "a, b", or "a, b and 3 more".
+func List(all []string, most int) string {
+	if len(all) <= most {
+		return strings.Join(all, ", ")
+	}
+	return strings.Join(all[:most], ", ") + " " + Few(all, most)[most]
+}

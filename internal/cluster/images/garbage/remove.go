@@ -16,6 +16,7 @@ import (
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"minato/internal/cluster/images"
+	"minato/internal/text/plural"
 )
 
 // Remover removes the images that a user names, from the store and from the runtime. All fields are required.
@@ -136,8 +137,6 @@ func (r Remover) checkUnused(ctx context.Context, image *cri.Image) error {
 		return nil
 	}
 	slices.Sort(pods)
-	if pods = slices.Compact(pods); len(pods) > named {
-		pods = append(pods[:named], fmt.Sprintf("and %d more", len(pods)-named))
-	}
+	pods = plural.Few(slices.Compact(pods), named)
 	return fmt.Errorf("the image is used by pod %s; delete the pods first, or add --force", strings.Join(pods, ", "))
 }
