@@ -41,7 +41,7 @@ type mirrors struct {
 func (m *mirrors) begin(x *exchange, c *requestCopy, limit int) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if c.size > maxCopiedBody || m.copies[c.pool] >= limit || x.chain.Budget.Tight() {
+	if c.size > maxCopiedBody || m.copies[c.pool] >= limit || x.chain.Budget.Crowds(x.rule.Source.Namespace) {
 		return errNotCopied
 	}
 	var ok bool

@@ -87,6 +87,8 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 		"a dry run":  {docs(withMetadata(istio(""), "annotations: {istio.io/dry-run: 'true'}")), ""},
 		"the former class": {docs(istio("selector: {matchLabels: {gateway.networking.k8s.io/gateway-class-name: istio}}")),
 			listeners},
+		"waypoints": {docs(istio("selector: {matchLabels: {gateway.networking.k8s.io/gateway-class-name: istio-waypoint}}")),
+			""},
 		"an XListenerSet":   {docs(envoy("p", login+"targetRef: {kind: XListenerSet, name: s}")), "set"},
 		"selected Services": {docs(envoy("p", login+"targetSelectors: [{kind: Service, matchLabels: {a: b}}]")), rules},
 		"a Service of Kong": {docs(withMetadata(service("web", "{port: 80}"), "annotations: {konghq.com/plugins: a}")),

@@ -72,7 +72,9 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	}
 	istio := k.Group == model.IstioGroup
 	if istio && len(p.targets) == 0 {
-		delete(api.Selector.MatchLabels, model.GatewayGroup+"/gateway-class-name") // the move to minato has changed it
+		if class := model.GatewayGroup + "/gateway-class-name"; api.Selector.MatchLabels[class] != "istio-waypoint" {
+			delete(api.Selector.MatchLabels, class) // the move to minato has changed it
+		}
 		p.targets = []vendorTarget{{Kind: model.KindGateway, LabelSelector: api.Selector}}
 	}
 	for i, t := range p.targets {

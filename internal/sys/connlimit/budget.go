@@ -95,8 +95,13 @@ func (b *Budget) Take(h Holder, more int64) (c Claim, ok bool) {
 	return b.take(h, amount{1, usualMemory + more})
 }
 
-// Tight reports whether half of the Budget is held, so that optional work should be left out.
-func (b *Budget) Tight() bool { return b.tight.Load() }
+// Crowds reports whether a namespace holds as much as is free, so that its optional work should be left out.
+func (b *Budget) Crowds(namespace string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	held := b.held[Holder{Namespace: namespace}]
+	return held[inFiles] >= b.free[inFiles] || held[inMemory] >= b.free[inMemory]
+}
 
 // TakeMemory claims only memory.
 func (b *Budget) TakeMemory(h Holder, size int64) (c Claim, ok bool) {

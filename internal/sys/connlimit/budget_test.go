@@ -49,3 +49,10 @@ func TestAClientWithItsShareGetsNoQuickClaim(t *testing.T) {
 		t.Error("it has got one")
 	}
 }
+
+func TestOnlyTheNamespaceThatHoldsMuchLosesItsOptionalWork(t *testing.T) {
+	b := For(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget
+	if b.TakeMemory(Holder{Namespace: "b"}, 12<<20); b.Crowds("a") || !b.Crowds("b") {
+		t.Errorf("a: %t, b: %t", b.Crowds("a"), b.Crowds("b"))
+	}
+}
