@@ -108,7 +108,11 @@ func TestVerdictsAboutProtection(t *testing.T) {
 	} {
 		client := cluster()
 		for _, o := range c.objects {
-			if err := client.Tracker().Add(o); err != nil {
+			err := client.Tracker().Add(o)
+			if class, ok := o.(*networkingv1.IngressClass); ok && apierrors.IsAlreadyExists(err) {
+				_, err = client.NetworkingV1().IngressClasses().Update(t.Context(), class, metav1.UpdateOptions{})
+			}
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

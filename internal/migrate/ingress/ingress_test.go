@@ -14,10 +14,12 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// cluster has only the Service shop/web.
+// cluster has the Service shop/web and the class nginx.
 func cluster() *fake.Clientset {
 	return fake.NewClientset(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
-		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.5", Ports: []corev1.ServicePort{{Port: 80}}}})
+		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.5", Ports: []corev1.ServicePort{{Port: 80}}}},
+		&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"},
+			Spec: networkingv1.IngressClassSpec{Controller: "k8s.io/ingress-nginx"}})
 }
 
 func TestChecksTheIngressesOfACluster(t *testing.T) {

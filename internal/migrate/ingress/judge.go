@@ -49,14 +49,19 @@ func Judge(ctx context.Context, client kube.API, move Switch) (v Verdict, err er
 		switch today := s.Ingresses[i.Name] != nil; {
 		case s.takes(i) && s.closes(i):
 			v.Closed = append(v.Closed, i.Name.String())
-		case today && !s.takes(i):
+		case today && !s.serves(i) && (i.Default == nil || !s.Flags.Is("disable-catch-all", true)):
 			v.Lost = append(v.Lost, i.Name.String())
 		case !today && s.takes(i) && s.serves(i):
 			v.Gained = append(v.Gained, i.Name.String())
 		}
 	}
-	// Without these, an Ingress that minato closes would look open, or one that it loses would look foreign.
-	if trial.SearchRefused != "" || cluster.Lacks("ConfigMap", "ingressclasses") {
+	// Without these, a whole class could be closed or lost unnoticed.
+	var needed []model.ObjectName
+	for _, class := range move.Policy.TakenOver() {
+		name, _ := move.Policy.ConfigMapOf(class)
+		needed = append(needed, name)
+	}
+	if trial.SearchRefused != "" || cluster.Lacks("ingressclasses") || cluster.Lacks("ConfigMap", needed...) {
 		return v, errors.New(cmp.Or(trial.SearchRefused, strings.Join(cluster.NotRead(), "; ")))
 	}
 	v.NotRead = cluster.NotRead()

@@ -5,6 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
+	clienttesting "k8s.io/client-go/testing"
+
 	"minato/internal/migrate/survey"
 	"minato/internal/migrate/survey/surveytest"
 )
@@ -26,6 +30,7 @@ func TestWhatTheCheckSaysAboutATakeOver(t *testing.T) {
 	for name, c := range map[string]struct {
 		replace []string
 		more    string
+		refused string // a resource, outside of the namespaces of minato
 		want    string
 	}{
 		"nothing special": {},
@@ -37,6 +42,13 @@ func TestWhatTheCheckSaysAboutATakeOver(t *testing.T) {
 			more: ingress("ingressClassName: inner"), want: "blocks classes"},
 		"Ingresses without a class": {replace: []string{publish, publish + ", --watch-ingress-without-class"},
 			more: ingress(""), want: "blocks classes"},
+		"an IngressClass that does not exist": {want: "blocks classes",
+			replace: []string{"{name: nginx},\n  spec: {controller: k8s.io/ingress-nginx}", "{name: a}"}},
+		"pods for one namespace": {replace: []string{noFlags, "take-over-flag: [--watch-namespace=a]"},
+			want: "blocks classes"},
+		"unreadable ConfigMaps": {refused: "configmaps", want: "blocks unread"},
+		"an unreadable Secret": {refused: "secrets", want: "note not-checked",
+			replace: []string{"a: b", "nginx.ingress.kubernetes.io/auth-tls-secret: shop/ca"}},
 		"a port of tcp-services": {replace: []string{"tcp-22", "udp-22"}, want: "blocks ports"},
 		"a headless Service":     {replace: []string{open, "  clusterIP: None\n"}, want: "blocks ports, blocks ports"},
 		"the host's network":     {replace: []string{"hostNetwork: false", "hostNetwork: true"}, want: "blocks host-ports"},
@@ -69,6 +81,10 @@ func TestWhatTheCheckSaysAboutATakeOver(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			api, _ := surveytest.Fake(t, kubeadmCluster(t)+strings.NewReplacer(c.replace...).Replace(surveytest.TakeOver)+c.more)
+			api.PrependReactor("*", c.refused, func(a clienttesting.Action) (bool, runtime.Object, error) {
+				return !strings.HasSuffix(a.GetNamespace(), "-system"), nil,
+					apierrors.NewForbidden(a.GetResource().GroupResource(), "", nil)
+			})
 			cluster, err := survey.Read(t.Context(), api)
 			if err != nil {
 				t.Fatal(err)

@@ -102,10 +102,13 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	if at := slices.Index(out.Classes, annotation); at > 0 {
 		out.Classes[0], out.Classes[at] = annotation, out.Classes[0]
 	}
-	if len(out.Classes) == 0 && c.classes[annotation] == nil { // its IngressClass may not have been read
-		out.Classes = []string{annotation}
+	byField := slices.Clone(out.Classes)
+	if len(out.Classes) == 0 && c.classes[annotation] == nil {
+		if out.Classes = []string{annotation}; c.whyUnread == NotInFiles || c.Lacks("ingressclasses") {
+			byField = []string{annotation} // its IngressClass may exist
+		}
 	}
-	c.assignIngresses(out, annotation)
+	c.assignIngresses(out, annotation, byField)
 	return out
 }
 
@@ -118,20 +121,20 @@ func (c *Cluster) assumeControllers() {
 	delete(classes, "")
 	for _, class := range slices.Sorted(maps.Keys(classes)) {
 		out := &Controller{Classes: []string{class}, HTTPPort: 80, HTTPSPort: 443}
-		c.assignIngresses(out, class)
+		c.assignIngresses(out, class, []string{class})
 		c.Controllers = append(c.Controllers, out)
 	}
 }
 
 // assignIngresses finds the Ingresses of a controller. For ingress-nginx, spec.ingressClassName comes before the
 // annotation, whose value must be that of --ingress-class.
-func (c *Cluster) assignIngresses(to *Controller, annotation string) {
+func (c *Cluster) assignIngresses(to *Controller, annotation string, byField []string) {
 	to.Ingresses = map[model.IngressName]*model.Ingress{}
-	own, namespace := slices.Clone(to.Classes), to.Flags.Value("watch-namespace")
+	namespace := to.Flags.Value("watch-namespace")
 	for n, i := range c.Ingresses {
 		serves := i.Class == annotation || i.Class == "" && to.Flags.Is("watch-ingress-without-class", true)
 		if field := c.ingresses[n].Spec.IngressClassName; field != nil {
-			serves = slices.Contains(own, *field)
+			serves = slices.Contains(byField, *field)
 		}
 		if !serves || namespace != "" && namespace != i.Name.Namespace {
 			continue

@@ -182,14 +182,11 @@ func (c *Cluster) NotRead() (all []string) {
 	return all
 }
 
-// Lacks reports whether NotRead has one of these kinds.
-func (c *Cluster) Lacks(kinds ...string) bool {
+// Lacks reports whether NotRead has a whole resource, or one of some objects of a kind.
+func (c *Cluster) Lacks(kind string, some ...model.ObjectName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for k := range c.notRead {
-		if slices.Contains(kinds, k.kind) {
-			return true
-		}
-	}
-	return false
+	names, lacks := c.notRead[unreadKind{kind, c.whyUnread}]
+	return lacks && names == nil ||
+		slices.ContainsFunc(some, func(n model.ObjectName) bool { return slices.Contains(names, n.String()) })
 }
