@@ -8,6 +8,7 @@ type Code string
 const (
 	ValueInvalid      Code = "ValueInvalid"      // a field, an annotation, a key or a flag cannot be used as written
 	SettingIgnored    Code = "SettingIgnored"    // a valid setting has no effect
+	SnippetForbidden  Code = "SnippetForbidden"  // ingress-nginx would refuse a snippet that minato reads
 	ForeignAnnotation Code = "ForeignAnnotation" // only another load balancer reads an annotation
 	ConfigMapUnusable Code = "ConfigMapUnusable" // a ConfigMap is missing, or cannot be read
 	SecretUnusable    Code = "SecretUnusable"    // a Secret for a login, for trust or for the default has a fault
@@ -53,7 +54,7 @@ const (
 const (
 	Unchecked       Code = "Unchecked"       // anything that a real connection would show
 	UncheckedPath   Code = "UncheckedPath"   // whether the backend knows a path with its prefix
-	UncheckedObject Code = "UncheckedObject" // a class, a Secret or a ConfigMap that an Ingress needs
+	UncheckedObject Code = "UncheckedObject" // the class of an Ingress, or its protection
 	UncheckedPolicy Code = "UncheckedPolicy" // policies that were not read
 	UncheckedDetour Code = "UncheckedDetour" // a service mesh or an HTTP proxy, which may take the connection
 )

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 
 	"minato/internal/loadbalancer/announce"
@@ -33,8 +34,16 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 			e.SetService(&created)
 		}
 	})
+	// A Service keeps the address that it asks for even if no pool gives it, so no other one may get that.
+	asked := map[netip.Addr]bool{}
+	for svc := range s.Services() {
+		for _, a := range svc.LoadBalancer.Addrs {
+			asked[a] = true
+		}
+	}
 	for _, d := range ipam.Allocate(pending, nil).Decisions {
-		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() {
+		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() &&
+			(!asked[d.Addrs[0]] || len(s.Service(d.Service).LoadBalancer.Addrs) > 0) {
 			set.SetBalancerAddrs(d.Service, d.Addrs)
 		}
 		if d.Problem != "" && s.LoadBalancing.Problem == "" { // an invalid pool gets one warning, not one for each Service
@@ -53,7 +62,7 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
 	unknown := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {
-		if entries, _ := a.Entries(); a.Node == "" && len(entries) == 0 {
+		if entries, _ := a.Entries(); a.Node == "" && (a.Layer2() || !a.Routed()) || a.Routed() && len(entries) == 0 {
 			unknown[a.Pool] = true
 		}
 	}

@@ -23,6 +23,9 @@ func TestManifestsUseTheirOwnPools(t *testing.T) {
 			metalLB("BGPPeer", "myASN: 1, peerASN: 2, peerAddress: 192.0.2.254"), "whether the BGP sessions are up"},
 		"nodes with labels": {web("") + pool + metalLB("L2Advertisement", "nodeSelectors: [{matchLabels: {a: b}}]"),
 			"which node gets packets for 203.0.113.8 is not known"},
+		"both, without a peer": {web("") + pool + layer2 + metalLB("BGPAdvertisement", ""), "203.0.113.8 is not known"},
+		"the address of another class": {web("") + pool + layer2 + strings.ReplaceAll(
+			web("loadBalancerIP: 203.0.113.8, loadBalancerClass: a.test/b"), "web", "old"), "is not known"},
 		"no advertisement": {web("") + pool, ":5: IPAddressPool lb/lan: "},
 		"an address of no pool": {web("loadBalancerIP: 198.51.100.1") + pool + layer2,
 			`:3: Service default/web: with only the pools in the files: "198.51.100.1" is not allowed`},
@@ -33,6 +36,9 @@ func TestManifestsUseTheirOwnPools(t *testing.T) {
 		got := askFiles(t, c.manifests, explain.Query{To: "svc/web", From: "lan"})
 		if strings.Count(got, c.want) != 1 || !strings.Contains(got, "delivered") || strings.Contains(got, "other kinds") {
 			t.Errorf("%s: want %q once in\n%s", name, c.want, got)
+		}
+		if all := askFiles(t, c.manifests, explain.Query{}); !strings.Contains(all, "0 broken, 0 doubtful") {
+			t.Errorf("%s:\n%s", name, all)
 		}
 	}
 }

@@ -88,7 +88,12 @@ func (r *report) part(i model.IngressName) *Report {
 	return r.byIngress[i]
 }
 
-func (r *report) note(i model.IngressName, f model.Finding) { r.part(i).Findings.Add(f) }
+func (r *report) note(i model.IngressName, f model.Finding) {
+	// All rules of a closed Ingress have the same finding. Other duplicates are rare, and Plan.Findings removes them.
+	if part := r.part(i); len(part.Findings) == 0 || part.Findings[len(part.Findings)-1] != f {
+		part.Findings = append(part.Findings, f)
+	}
+}
 
 // addRule records the pools of a finished rule, and whether it is closed.
 func (r *report) addRule(rule *table.Rule) {

@@ -64,6 +64,10 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 // configMaps misses only the Corefile. Without the right to the other ConfigMaps, the usual defaults count.
 func (a *account) configMaps(ctx context.Context, q source.Query, yield func(source.Object)) error {
 	err := a.api.Each(ctx, source.ConfigMapKind, q, yield)
+	if source.IsUnread(err) && q.One() && q.Namespace != model.DNSService.Namespace { // some roles may list, but not get
+		err = a.api.Each(ctx, source.ConfigMapKind, source.Query{Namespace: q.Namespace, Fields: "metadata.name=" + q.Name},
+			yield)
+	}
 	switch main := q.Name == source.DNSConfigName; {
 	case main && source.IsUnread(err):
 		a.refused(source.ConfigMapKind)

@@ -50,6 +50,9 @@ func (c *collection) reduce(b *source.Batch, a *account) {
 	if !a.sees(source.NodeKind.Resource, "") {
 		b.Nodes.Replace(guessNodes(b.Slices.Sorted(), c.Pods, visible))
 	}
+	if !a.sees(source.ConfigMapKind.Resource, "") {
+		b.DNSCustom.Replace(nil) // it is of no use without the Corefile
+	}
 	if !a.sees(source.IngressClassKind.Resource, "") {
 		c.Classes = nil
 	}

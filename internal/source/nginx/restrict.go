@@ -37,6 +37,7 @@ func (r *reader) restricted() {
 		}
 		if ours && r.class.noSnippets && slices.Contains(snippetNames, name) && r.text(name) != "" {
 			r.problem(name, `minato applies it, but ingress-nginx does not without %s: "true"`, allowSnippets)
+			r.Findings[len(r.Findings)-1].Code = model.SnippetForbidden
 		}
 	}
 }
