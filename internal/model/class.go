@@ -109,6 +109,3 @@ func (s *Snapshot) ClassBehind(n ServiceName) string {
 	}
 	return ""
 }
-
-// IngressController is spec.controller of minato's IngressClasses.
-const IngressController = "minato.io/ingress"

@@ -18,7 +18,7 @@ import (
 )
 
 // IngressController is spec.controller of the IngressClasses whose Ingresses minato serves.
-const IngressController = model.IngressController
+const IngressController = "minato.io/ingress"
 
 // annotationClass names the class of an Ingress from before IngressClasses. Where it is there, it counts.
 const annotationClass = "kubernetes.io/ingress.class"

@@ -89,6 +89,10 @@ var clusters = map[string]cluster{
 	"an unknown variable": {status: 503, codes: "broken Closed", unseen: "kubeconfig files", migrate: ingress.Closed,
 		blocks: "closed", ingresses: site("site", "nginx", eighty, "auth-url: 'http://web.default.svc'",
 			"auth-proxy-set-headers: default/headers")},
+	"an invalid range": {ingresses: site("site", "nginx", eighty, "allowlist-source-range: bad"), status: 503,
+		codes: "broken Closed", unseen: "kubeconfig files", migrate: ingress.Closed, blocks: "closed"},
+	"the same in minato's own class": {ingresses: site("site", "minato", eighty, "allowlist-source-range: bad"),
+		status: 503, codes: "broken Closed"},
 	"a switch that is True": {ingresses: site("site", "null", eighty), flag: classless, status: 200,
 		migrate: ingress.Works},
 	"a variable in a flag": {ingresses: closedSite, status: 503, codes: "broken Closed", unseen: "kubeconfig files",
@@ -164,8 +168,7 @@ func (c cluster) testExplain(t *testing.T, w *world, manifests string) {
 	outside.World.Resolve = func(string) ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr(nodeAddr)}, nil }
 	check("kubeconfig", outside.Explain, outside.Check("default"))
 
-	own := explain.World{Snapshot: w.source.Current(), Names: outside.World.Names, Resolve: outside.World.Resolve,
-		Front: model.IngressService}
+	own := explain.World{Snapshot: w.source.Current(), Names: outside.World.Names, Front: model.IngressService}
 	check("instance", func(q explain.Query) (explain.Result, error) { return explain.Explain(own, q) },
 		explain.Check(own, "default"))
 

@@ -26,7 +26,7 @@ func (c *checker) ingress(i *model.Ingress) {
 			check(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
 		}
 	}
-	if all := c.routes("").Findings(i.Name); !c.Foreign && i.Served && all.Has(model.Closed) {
+	if all := c.routes("").Findings(i.Name); (!c.Foreign || !i.Adopted) && i.Served && all.Has(model.Closed) {
 		c.found(model.Closed, Broken, "Ingress", i.Name, "metadata.annotations", "it asks for protection that minato "+
 			"cannot give, so its requests are refused", all.Texts()...)
 	} else if i.Served {
@@ -56,7 +56,7 @@ func (c *checker) ingressBackend(i *model.Ingress, b model.IngressBackend, field
 			c.missingBackend(name)...).Cause = problem.Cause
 	case problem.Is(model.BackendPortMissing):
 		lenient := *i // an unknown controller may take a targetPort, as ingress-nginx does
-		lenient.TargetPorts = c.Foreign && c.Classes[i.Class].Controller != model.IngressController
+		lenient.TargetPorts = c.Foreign && i.Adopted
 		c.found(problem.Code, severityOf(route.BackendProblem(c.Snapshot, &lenient, b) != nil), "Ingress", i.Name,
 			field+".port", fmt.Sprintf("backend %s names no TCP port of Service %s", b, name),
 			"its ports are "+portList(c.Snapshot.Service(name)))

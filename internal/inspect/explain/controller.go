@@ -184,7 +184,12 @@ func (w *World) unreadFor(i *model.Ingress) (all model.Findings) {
 		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
 			"with an invalid one, all requests are refused"))
 	}
-	if _, known := w.Classes[i.Class]; w.Planned && !known && i.Class != "" {
+	for _, f := range i.Findings {
+		if f.Code == model.UncheckedObject {
+			all.Add(f)
+		}
+	}
+	if _, known := w.Classes[i.Class]; w.Planned && !known && i.Adopted && i.Class != "" {
 		all.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", i.Class))
 	}
 	return all

@@ -50,10 +50,11 @@ func (t *trace) run() error {
 	switch {
 	case t.endUnclaimed():
 		return nil
-	case (t.Front.Name == "" || t.Foreign) && t.to.url != nil &&
-		(t.to.ingress != nil || t.Planned && t.from.Kind == fromLAN && t.to.name != "" ||
-			t.routes("").Explain(t.to.url.Hostname(), "/", t.to.tls()).Host != ""):
-		t.r.Verdict = Delivered // to another Ingress controller, wherever it runs
+	case t.to.ingress != nil && t.to.ingress.Served && t.to.ingress.Canary != nil && len(t.classesWith(t.to)) == 0,
+		(t.Front.Name == "" || t.Foreign) && t.to.url != nil &&
+			(t.to.ingress != nil || t.Planned && t.from.Kind == fromLAN && t.to.name != "" ||
+				t.routes("").Explain(t.to.url.Hostname(), "/", t.to.tls()).Host != ""):
+		t.r.Verdict = Delivered // to the Ingress controller, wherever it runs
 		t.followRequest()
 		return nil
 	case t.to.service.Name != "":

@@ -32,7 +32,10 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 		if !like(controller) && !like(i.Class) && !i.Regex && (i.Class != "" || !someNginx) {
 			withoutHabits(i)
 		}
-		i.Protection, i.Written = model.Protection{}, nil // without Written, these changes stay
+		if !like(controller) && !like(i.Class) {
+			i.Protection = model.Protection{}
+		}
+		i.Written = nil // so that these changes stay
 		all = append(all, i)
 	}
 	return all

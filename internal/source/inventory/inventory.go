@@ -112,7 +112,7 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 		s = s.With(func(e *model.Edit) { e.SetLoadBalancing(nil) })
 	}
 	dns := cmp.Or(s.DNS, &model.DNSConfig{})
-	c.Snapshot, c.Domain, c.DNS = unprotected(s), kube.DomainIn(dns.Corefile, dns.Custom), cmp.Or(c.DNS, model.DNSService)
+	c.Snapshot, c.Domain, c.DNS = c.withOwners(s), kube.DomainIn(dns.Corefile, dns.Custom), cmp.Or(c.DNS, model.DNSService)
 	c.Unreadable = c.gateways.unreadable
 	for _, a := range s.SetAside {
 		c.Unreadable = append(c.Unreadable,

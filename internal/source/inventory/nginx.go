@@ -33,14 +33,26 @@ func (c *collection) setIngresses(b *source.Batch) {
 	b.Ingresses.Replace(ingresses)
 }
 
-// unprotected opens the Ingresses that minato would close.
-func unprotected(s *model.Snapshot) *model.Snapshot {
+// ofMinato reports whether minato is the controller of a class. Manifests rarely have its IngressClass.
+func (c *collection) ofMinato(class string) bool {
+	controller := c.Classes[class].Controller
+	return controller == source.IngressController || controller == "" && class == source.DefaultIngressClass
+}
+
+// withOwners leaves Adopted only to the Ingresses of other controllers. Those may give a protection that minato cannot,
+// so their Ingresses stay open.
+func (c *collection) withOwners(s *model.Snapshot) *model.Snapshot {
 	return s.With(func(e *model.Edit) {
 		for i := range s.Ingresses() {
-			if i.Protection.Wanted() {
-				open := *i
-				open.Protection = model.Protection{}
-				e.SetIngress(&open)
+			switch changed := *i; {
+			case c.ofMinato(i.Class):
+				changed.Adopted = false
+				e.SetIngress(&changed)
+			case i.Protection.Wanted():
+				changed.Protection = model.Protection{}
+				changed.Findings.Add(model.UncheckedObject.Findingf("the protection of Ingress %s: if minato serves its "+
+					"class, its requests are refused; `minato migrate ingress` says why", i.Name))
+				e.SetIngress(&changed)
 			}
 		}
 	})
