@@ -16,11 +16,6 @@ import (
 
 var update = flag.Bool("update", false, "write the results into testdata")
 
-func document(apiVersion, kind, metadata, spec string) string {
-	return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {name: %s}, spec: {%s}}\n---\n", apiVersion, kind, metadata,
-		spec)
-}
-
 // test/chart renders values.yaml, and the tests of minato-agent read the result.
 func TestTheReportAndTheValuesOfAnInstallation(t *testing.T) {
 	const folder = "testdata/"
