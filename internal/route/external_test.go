@@ -110,3 +110,19 @@ func TestLocateAnswersLikeTheDNSOfTheCluster(t *testing.T) {
 		}
 	}
 }
+
+// The Node objects list only some addresses of their machines, and the health check port answers at all of them.
+func TestAPortOfEveryNodeIsInnerAtAnyAddress(t *testing.T) {
+	p := New(snapshot().With(func(e *model.Edit) {
+		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}})
+		e.SetService(&model.Service{Name: model.ServiceName{Namespace: "a", Name: "lb"}, HealthCheckNodePort: 31000})
+	}))
+	if !p.AtNode(netip.MustParseAddr("10.0.0.1")) {
+		t.Fatal("the plan knows no node")
+	}
+	for at, want := range map[string]bool{"10.0.0.1:31000": true, "192.168.5.1:31000": true, "192.168.5.1:31001": false} {
+		if got := p.Inner(netip.MustParseAddrPort(at), false); got != want {
+			t.Errorf("%s: inner is %t, want %t", at, got, want)
+		}
+	}
+}

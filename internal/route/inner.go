@@ -69,15 +69,15 @@ func targetPort(port uint16) bool {
 // the proxy itself has the address.
 func (p *Plan) Inner(at netip.AddrPort, own bool) bool {
 	a, port := at.Addr(), at.Port()
-	proxy := own || p.nodes[a] || p.inner.has(a, 0)
 	switch {
 	case statusPort(port) || p.inner.has(a, port):
 		return true
-	case p.inner.has(netip.Addr{}, port):
-		return proxy || len(p.nodes) == 0 // most Ingress pods read no Nodes, so any address may be that of a node
+	case p.inner.has(netip.Addr{}, port): // a node has more addresses than its Node object lists
+		return true
 	case port == 8080 || port == 8181: // the defaults of the plugins health and ready
 		return !p.nodes[a] && p.inner.has(a, model.DNSMetricsPort)
 	}
+	proxy := own || p.nodes[a] || p.inner.has(a, 0)
 	return proxy && (targetPort(port) || model.IsStreamTarget(p.snapshot.Controllers, port))
 }
 
