@@ -83,10 +83,13 @@ var plans = []string{
 	"internal/loadbalancer/ipam", "internal/inspect/explain", "internal/inspect/flows", "internal/inspect/netpol",
 }
 
-// planOf returns the plan that a package is or belongs to; "" if there is none. Only route has several packages.
+// planOf returns the plan that a package is or belongs to; "" if there is none. Only route and explain have several
+// packages.
 func planOf(pkg string) string {
-	if within(pkg, "internal/route") {
-		pkg = "internal/route"
+	for _, folder := range []string{"internal/route", "internal/inspect/explain"} {
+		if within(pkg, folder) {
+			pkg = folder
+		}
 	}
 	if !slices.Contains(plans, pkg) {
 		return ""
@@ -121,7 +124,17 @@ var rules = []struct {
 		"components are independent, so each can be added or removed alone; only explain reads all plans",
 		func(s source, imp string) bool {
 			other := planOf(strings.TrimPrefix(imp, module))
-			return isPlan(s.pkg) && s.pkg != "internal/inspect/explain" && other != "" && other != planOf(s.pkg)
+			return isPlan(s.pkg) && planOf(s.pkg) != "internal/inspect/explain" && other != "" && other != planOf(s.pkg)
+		},
+	},
+	{
+		"below explain, packages import only those after them in its comment",
+		"--all and a single explanation share their causes, and no cause depends on a client or on the printing",
+		func(s source, imp string) bool {
+			order := []string{"/printer", "/trace", "/check", "/policy", "/lookup", "/question", "/cause", ""}
+			from, inside := strings.CutPrefix(s.pkg, "internal/inspect/explain")
+			to, own := strings.CutPrefix(imp, module+"internal/inspect/explain")
+			return inside && own && slices.Index(order, to) <= slices.Index(order, from)
 		},
 	},
 	{

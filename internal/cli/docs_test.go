@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/cli/client"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 )
 
 var update = flag.Bool("update", false, "write the commands into docs/reference/cli.md anew")
@@ -113,7 +114,7 @@ func TestCLIPageHasExactlyTheExitCodes(t *testing.T) {
 	for _, v := range []explain.Verdict{explain.Delivered, explain.Refused, explain.Dropped, explain.NoSuchName} {
 		want[v.ExitCode()] = "`explain`: " + string(v)
 	}
-	want[explain.Report{Findings: []explain.Finding{{Severity: explain.Doubtful}}}.ExitCode()] = "doubtful"
+	want[check.Report{Findings: []check.Finding{{Severity: check.Doubtful}}}.ExitCode()] = "doubtful"
 	if len(said) != len(want) {
 		t.Errorf("the table has %d codes, want %d", len(said), len(want))
 	}

@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/cli/doctor"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/verify"
 	"minato/internal/migrate/ingress"
@@ -78,7 +79,7 @@ func configKeys(t *testing.T) (keys []string) {
 func TestPromisesOfJSON(t *testing.T) {
 	today := promises.Set{}
 	today.AddJSON("doctor", reflect.TypeFor[[]doctor.Finding]())
-	today.AddJSON("explain --all", reflect.TypeFor[explain.Report]())
+	today.AddJSON("explain --all", reflect.TypeFor[check.Report]())
 	today.AddJSON("explain", reflect.TypeFor[explain.Result]())
 	today.AddJSON("flows", reflect.TypeFor[flows.Flow]())
 	today.AddJSON("image list", reflect.TypeOf((*controlsocket.Client).Images).Out(0))

@@ -163,6 +163,16 @@ func (g *Gateway) AllListeners() []*Listener {
 	return all
 }
 
+// ForwardedBy returns the route that gets the connections of a TCP or UDP listener; zero if there is none.
+func (g *Gateway) ForwardedBy(l *Listener) ObjectRef {
+	for _, p := range g.Ports {
+		if l.Valid && p.Number == l.Port && p.Protocol == l.Protocol.Transport() {
+			return p.Route
+		}
+	}
+	return ObjectRef{}
+}
+
 // FrontOf returns the name of the Service in front of a Gateway. The hash keeps long names and names with dots apart.
 func FrontOf(gateway ObjectName) ServiceName {
 	name := strings.ReplaceAll(gateway.Name[:min(len(gateway.Name), 40)], ".", "-")
@@ -188,7 +198,8 @@ type GatewayPort struct {
 	// Target is where the proxies listen for a Proxied port. Its only record is the targetPort of the Service in front.
 	// It is 0 while that Service has none in the reserved range, or has lost it to another port.
 	Target uint16
-	Shares []Share // of the oldest route, unless the port is Proxied
+	Route  ObjectRef // that gets the connections, unless the port is Proxied: the oldest one
+	Shares []Share   // of Route
 }
 
 // Name returns the name that the port has in the Service, such as "tcp-80".
@@ -237,6 +248,17 @@ func (p ListenerProtocol) Transport() Protocol {
 // Proxied reports whether the HTTP proxy takes the connections, and not the kernel.
 func (p ListenerProtocol) Proxied() bool {
 	return p == ListenHTTP || p == ListenHTTPS || p == ListenTLS
+}
+
+// RouteKinds returns the kinds of routes that the protocol can take.
+func (p ListenerProtocol) RouteKinds() []string {
+	switch p {
+	case ListenHTTP, ListenHTTPS:
+		return []string{KindHTTPRoute, KindGRPCRoute}
+	case ListenTLS, ListenTCP, ListenUDP:
+		return []string{string(p) + "Route"}
+	}
+	return nil
 }
 
 // Listener is a listener of a Gateway or of a ListenerSet.

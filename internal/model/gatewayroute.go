@@ -64,6 +64,8 @@ type RouteParent struct {
 	// Unserved says why the parent is not Served, worded for the user.
 	Unserved   string
 	Conditions Conditions
+	// NamespaceRefused says that a listener would take the route, if it allowed the route's namespace.
+	NamespaceRefused bool
 	// Attachments may exist although the route is not accepted: if none of its rules can be applied, their requests get
 	// errors, and do not go to other routes.
 	Attachments []Attachment

@@ -60,7 +60,7 @@ func (r *Route) writeText(b *strings.Builder) {
 		}
 		for _, to := range rule.Backends {
 			fmt.Fprintln(b, strings.TrimRight(fmt.Sprintf("  rule %d -> %s:%d %s%s", i, to.Service, to.Port, to.Upstream,
-				prefixed("invalid: ", to.Problem.OrZero().Text)), " "))
+				Prefixed("invalid: ", to.Problem.OrZero().Text)), " "))
 		}
 	}
 }

@@ -229,7 +229,7 @@ type Canary struct {
 func (c Canary) String() string {
 	var all []string
 	if c.Header != "" {
-		all = append(all, "header "+c.Header+cmp.Or(prefixed("=", c.HeaderValue), prefixed("~", c.HeaderPattern)))
+		all = append(all, "header "+c.Header+cmp.Or(Prefixed("=", c.HeaderValue), Prefixed("~", c.HeaderPattern)))
 	}
 	if c.Cookie != "" {
 		all = append(all, "cookie "+c.Cookie)
@@ -240,7 +240,8 @@ func (c Canary) String() string {
 	return cmp.Or(strings.Join(all, ", "), "none")
 }
 
-func prefixed(prefix, s string) string {
+// Prefixed returns a text with a prefix, or nothing if the text is empty.
+func Prefixed(prefix, s string) string {
 	if s == "" {
 		return ""
 	}

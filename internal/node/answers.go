@@ -122,7 +122,6 @@ func (n *Node) World() explain.World {
 		Front: statuswriter.Front}
 	if p := n.cfg.Proxy; p != nil {
 		w.ServiceCIDRs = p.ServiceCIDRs
-		w.Held = func(_ string, f explain.Frontend, client netip.Addr) (explain.Held, error) { return n.Held(f, client) }
 	}
 	if d := n.cfg.DNS; d != nil {
 		w.Names, w.Zone, w.Resolve = d.table.View(), d.cfg.Zone, n.resolve

@@ -85,7 +85,7 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 			t.Errorf("it shows %s", view)
 		}
 	}
-	if w := n.World(); w.Held != nil || w.Names != nil || n.Snapshot().Node.Name != "node1" {
+	if w := n.World(); w.Nodes != nil || w.Names != nil || n.Snapshot().Node.Name != "node1" {
 		t.Errorf("it knows %+v", w)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
 	"minato/internal/inspect/remote"
 	"minato/test/policies"
 )
@@ -143,7 +144,7 @@ func (p *policyCluster) compare(t *testing.T, queries []explain.Query, counts ma
 		outcome := outcomeOf(r, answered[i])
 		if counts[outcome]++; !strings.HasPrefix(outcome, "equal") {
 			var text strings.Builder
-			_ = r.WriteText(&text) // a Builder does not fail
+			_ = printer.Result(&text, r) // a Builder does not fail
 			t.Logf("%s: %+v was answered by %v\n%s", outcome, queries[i], answered[i], &text)
 		}
 		if outcome == unannounced {

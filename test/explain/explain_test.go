@@ -21,6 +21,8 @@ import (
 
 	"minato/internal/dataplane/nftables"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/sys/netns/netnstest"
 )
@@ -128,7 +130,7 @@ func compare(w *world, s *model.Snapshot, c connection, seen *counts) error {
 	}
 	if err != nil {
 		var text strings.Builder
-		_ = r.WriteText(&text) // into memory
+		_ = printer.Result(&text, r) // into memory
 		err = fmt.Errorf("%w\n%s", err, text.String())
 	}
 	return err
@@ -137,7 +139,7 @@ func compare(w *world, s *model.Snapshot, c connection, seen *counts) error {
 // explain answers as `minato explain` does, with what the nodes' kernels hold. What it says of them must be what
 // was programmed: nobody else has touched them.
 func (w *world) explain(s *model.Snapshot, c connection) (explain.Result, error) {
-	r, err := explain.Explain(w.explained(s), explain.Query{To: c.to.String(), From: c.from.name, Protocol: c.network})
+	r, err := trace.Explain(w.explained(s), explain.Query{To: c.to.String(), From: c.from.name, Protocol: c.network})
 	if err == nil && len(r.Kernel) > 0 {
 		err = fmt.Errorf("the kernel differs: %v", r.Kernel)
 	}
@@ -146,27 +148,34 @@ func (w *world) explain(s *model.Snapshot, c connection) (explain.Result, error)
 
 // explained is what explain knows of the world.
 func (w *world) explained(s *model.Snapshot) explain.World {
-	return explain.World{
-		Holder:   func(netip.Addr) string { return "node1" }, // the LAN routes all addresses of Services to it
-		Snapshot: s, Names: w.names.View(), Zone: zone, DNS: dnsService, LocalDNS: true,
-		ServiceCIDRs: []netip.Prefix{serviceCIDR},
-		Refuses:      w.network.Refuses,
-		Held:         w.held, Resolve: w.resolve,
-		Listens: func(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
-			return w.network.Listens(node, at, uint8(p))
-		},
-		Exit: func(to netip.Addr) netip.Addr {
-			a, err := w.network.Exit(to)
-			if err != nil {
-				w.t.Error(err)
-			}
-			return a
-		},
-	}
+	return explain.World{Snapshot: s, Names: w.names.View(), Zone: zone, DNS: dnsService, LocalDNS: true,
+		ServiceCIDRs: []netip.Prefix{serviceCIDR}, Resolve: w.resolve, Nodes: sight{w: w}, Outside: sight{w: w}}
 }
 
-func (w *world) held(node string, f explain.Frontend, client netip.Addr) (explain.Held, error) {
-	for _, n := range w.nodes {
+// sight shows explain the nodes and the LAN of a world.
+type sight struct {
+	explain.Unseen
+	w *world
+}
+
+func (sight) Holder(netip.Addr) (string, error)    { return "node1", nil } // the LAN routes all Services to it
+func (sight) SeesSockets() (ofNodes, ofPods bool)  { return true, false }
+func (s sight) Refuses(a netip.Addr) (bool, error) { return s.w.network.Refuses(a), nil }
+
+func (s sight) Listens(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
+	return s.w.network.Listens(node, at, uint8(p))
+}
+
+func (s sight) Exit(to netip.Addr) netip.Addr {
+	a, err := s.w.network.Exit(to)
+	if err != nil {
+		s.w.t.Error(err)
+	}
+	return a
+}
+
+func (s sight) Held(node string, f explain.Frontend, client netip.Addr) (explain.Held, error) {
+	for _, n := range s.w.nodes {
 		if n.name != "node/"+node {
 			continue
 		}

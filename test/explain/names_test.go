@@ -22,6 +22,8 @@ import (
 	"minato/internal/dns/forward"
 	dnsserver "minato/internal/dns/server"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
@@ -204,12 +206,12 @@ func (d draw) name(s *model.Snapshot) string {
 func (w *world) compareName(s *model.Snapshot, c client, name, dir string, seen *counts) error {
 	world := w.explained(s)
 	world.Pods = c
-	r, err := explain.Explain(world, explain.Query{To: name + ":8080", From: c.addr.String()})
+	r, err := trace.Explain(world, explain.Query{To: name + ":8080", From: c.addr.String()})
 	if err != nil {
 		return err
 	}
 	var text strings.Builder
-	_ = r.WriteText(&text) // into memory
+	_ = printer.Result(&text, r) // into memory
 	found, err := c.lookup(dir, name)
 	if err != nil {
 		return err

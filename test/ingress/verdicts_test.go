@@ -16,6 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/inspect/remote"
 	"minato/internal/migrate/ingress"
 	"minato/internal/migrate/survey"
@@ -145,7 +147,7 @@ func (c cluster) test(t *testing.T) {
 
 func (c cluster) testExplain(t *testing.T, w *world, manifests string) {
 	q := explain.Query{To: "ingress/site", From: "lan"}
-	check := func(view string, ask func(explain.Query) (explain.Result, error), all explain.Report) {
+	check := func(view string, ask func(explain.Query) (explain.Result, error), all check.Report) {
 		r, err := ask(q)
 		must(t, err)
 		var codes []string
@@ -169,8 +171,8 @@ func (c cluster) testExplain(t *testing.T, w *world, manifests string) {
 	check("kubeconfig", outside.Explain, outside.Check("default"))
 
 	own := explain.World{Snapshot: w.source.Current(), Names: outside.World.Names, Front: model.IngressService}
-	check("instance", func(q explain.Query) (explain.Result, error) { return explain.Explain(own, q) },
-		explain.Check(own, "default"))
+	check("instance", func(q explain.Query) (explain.Result, error) { return trace.Explain(own, q) },
+		check.Run(own, "default"))
 
 	files, err := remote.ReadFiles(t.Context(), []string{"-"}, strings.NewReader(manifests), "default")
 	must(t, err)

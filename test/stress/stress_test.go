@@ -20,6 +20,7 @@ import (
 	"minato/internal/dataplane/nftables"
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
@@ -237,8 +238,8 @@ func (w *world) explained(s *model.Snapshot, what string, from, peer netip.Addr,
 	if k.Scope == model.Outside && serviceCIDRs[0].Contains(k.Addr) {
 		return
 	}
-	r, err := explain.Explain(explain.World{Snapshot: s, ServiceCIDRs: serviceCIDRs, PodCIDRs: podCIDRs,
-		Holder: func(netip.Addr) string { return "node1" }}, // all packets from outside come to it
+	r, err := trace.Explain(explain.World{Snapshot: s, ServiceCIDRs: serviceCIDRs, PodCIDRs: podCIDRs,
+		Nodes: firstNode{}},
 		explain.Query{To: at.String(), From: from.String(), Protocol: k.Protocol.String()})
 	if err != nil {
 		w.t.Errorf("%s: explain: %v", what, err)
@@ -282,3 +283,8 @@ func (w *world) ask(ns netns.NS, network string, at netip.AddrPort, verdict mode
 		return netip.AddrPort{}, netip.Addr{}
 	}
 }
+
+// firstNode says that all packets from outside come to node1.
+type firstNode struct{ explain.Unseen }
+
+func (firstNode) Holder(netip.Addr) (string, error) { return "node1", nil }

@@ -9,7 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/question"
 	"minato/internal/inspect/remote"
+	"minato/internal/migrate/ingress"
 	"minato/internal/sys/controlsocket"
 )
 
@@ -106,27 +110,28 @@ func (e *explainFlags) scope(byDefault string) string {
 func (e *explainFlags) askCluster(c *cobra.Command) error {
 	cluster, err := remote.Open(c.Context(),
 		remote.Target{Kubeconfig: e.target.Kubeconfig, Context: e.target.Context, Namespace: e.query.Namespace},
-		e.query.Namespaces()...)
+		question.Namespaces(e.query)...)
 	if err != nil {
 		return err
 	}
 	if e.all {
 		r := cluster.Check(e.scope(cluster.Namespace))
-		return printAnswer(c.OutOrStdout(), e.output, r, r.ExitCode())
+		return printAnswer(c.OutOrStdout(), e.output, r, printer.Report, r.ExitCode())
 	}
 	r, err := cluster.Explain(e.query)
 	if err != nil {
 		return err
 	}
 	err = e.probe.inCluster(c, e.target, cluster, e.query, &r)
-	return cmp.Or(err, printAnswer(c.OutOrStdout(), e.output, r, r.Verdict.ExitCode()))
+	return cmp.Or(err, printAnswer(c.OutOrStdout(), e.output, r, printer.Result, r.Verdict.ExitCode()))
 }
 
 // printAnswer prints an answer in a format, and returns its exit code as an error.
-func printAnswer(w io.Writer, output string, answer interface{ WriteText(io.Writer) error }, code int) error {
+func printAnswer[T explain.Result | check.Report | ingress.Migration](w io.Writer, output string, answer T,
+	text func(io.Writer, T) error, code int) error {
 	write := func() error { return controlsocket.Encode(w, output, answer) }
 	if output == controlsocket.Text {
-		write = func() error { return answer.WriteText(w) }
+		write = func() error { return text(w, answer) }
 	}
 	if err := write(); err != nil || code == 0 {
 		return err

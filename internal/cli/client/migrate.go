@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"errors"
+	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -94,7 +95,8 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 	}
 	switch {
 	case !f.values:
-		return cmp.Or(printAnswer(c.OutOrStdout(), f.output, m, 0), err)
+		text := func(w io.Writer, m ingress.Migration) error { return m.WriteText(w) }
+		return cmp.Or(printAnswer(c.OutOrStdout(), f.output, m, text, 0), err)
 	case err != nil: // so that no script installs them
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
 	"minato/internal/model"
 )
 
@@ -216,7 +217,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			network{address: ok, backends: outcomes(Connected, Refused), sockets: "header"}, "refused: ", []string{"selector"}},
 		{"the listener demands a client certificate", func(r *explain.Result) {
 			ingress(r)
-			r.Gateway = &explain.GatewayWay{ClientCertificate: true}
+			r.Gateway = &explain.GatewayPath{ClientCertificate: true}
 		}, network{address: ok, backends: ok}, "delivered",
 			[]string{"the listener demands a client certificate, and the probe has none", "!port speaks"}},
 		{"the backend does not know the prefix", func(r *explain.Result) {
@@ -231,7 +232,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 				c.change(&r)
 			}
 			var out strings.Builder
-			if err := errors.Join(Probe(t.Context(), &r, &c.network, noService), r.WriteText(&out)); err != nil {
+			if err := errors.Join(Probe(t.Context(), &r, &c.network, noService), printer.Result(&out, r)); err != nil {
 				t.Fatal(err)
 			}
 			text := strings.Join(strings.Fields(out.String()), " ")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/installed"
 	"minato/internal/inspect/remote"
 	"minato/internal/model"
@@ -103,7 +104,7 @@ func (c *cluster) explain(_ context.Context, q explain.Query) (explain.Result, e
 	return m.Explain(q)
 }
 
-func (c *cluster) check(context.Context) (explain.Report, error) {
+func (c *cluster) check(context.Context) (check.Report, error) {
 	m := c.locked()
 	defer m.mu.Unlock()
 	r := m.Check(c.Only)

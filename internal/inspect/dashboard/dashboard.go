@@ -2,7 +2,7 @@
 // backends, with the broken ones first, and draws the way of a connection between any two of them.
 //
 // The page consists of plain files without a build step, and works offline. Its data is a State, made from a snapshot,
-// the status and the findings of explain.Check. Explanations come from package explain too.
+// the status and the findings of check.Run. Explanations come from package explain too.
 //
 // The package changes nothing, opens no port and does not authenticate: the control socket and `minato dashboard` do.
 //
@@ -30,6 +30,8 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/inspect/explain/printer"
 	"minato/internal/model"
 	"minato/internal/sys/wake"
 )
@@ -50,7 +52,7 @@ type Config struct {
 	// Explain explains a connection. The page shows the text of an error.
 	Explain func(context.Context, explain.Query) (explain.Result, error)
 	// Check checks all Services and Ingresses. It is called only while a page is open, and never twice at a time.
-	Check func(context.Context) (explain.Report, error)
+	Check func(context.Context) (check.Report, error)
 	Pods  func(context.Context) ([]model.Pod, error)
 
 	Own   map[model.ServiceName]bool // Services that every node answers itself
@@ -237,7 +239,7 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 			Namespace: cmp.Or(q.Get("namespace"), q.Get("only"))})
 	var text strings.Builder
 	if err == nil {
-		err = result.WriteText(&text)
+		err = printer.Result(&text, result)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)

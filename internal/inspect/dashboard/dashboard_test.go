@@ -18,6 +18,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/inspect/dashboard"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
 	"minato/internal/source"
 )
@@ -33,10 +34,10 @@ func (s *snapshots) Subscribe() (<-chan struct{}, func()) { return s.changed, fu
 
 func name(n string) model.ServiceName { return model.ServiceName{Namespace: "default", Name: n} }
 
-func config(s *model.Snapshot, b *status.Board, findings ...explain.Finding) dashboard.Config {
+func config(s *model.Snapshot, b *status.Board, findings ...check.Finding) dashboard.Config {
 	return dashboard.Config{Instance: "test", Source: &snapshots{now: s, changed: make(chan struct{}, 1)}, Board: b,
 		Own:   map[model.ServiceName]bool{name("dns"): true},
-		Check: func(context.Context) (explain.Report, error) { return explain.Report{Findings: findings}, nil },
+		Check: func(context.Context) (check.Report, error) { return check.Report{Findings: findings}, nil },
 		Explain: func(_ context.Context, q explain.Query) (explain.Result, error) {
 			if q.To == "" {
 				return explain.Result{}, errors.New("say where it goes")

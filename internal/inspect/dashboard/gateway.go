@@ -5,7 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/inspect/explain/question"
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/text/plural"
@@ -14,7 +15,7 @@ import (
 // gatewayOf returns a Gateway with the listeners that have the text. found is false if the text is nowhere in it.
 func gatewayOf(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, found bool) {
 	out = Ingress{Kind: g.Ref.Kind, Namespace: g.Ref.Namespace, Name: g.Ref.Name, Class: g.Class, Routes: []Route{},
-		Addrs: append([]string{}, explain.GatewayAddresses(s, g)...)}
+		Addrs: append([]string{}, cause.GatewayAddresses(s, g)...)}
 	whole := contains(text, g.Ref.String(), g.Class) || contains(text, out.Addrs...)
 	for _, l := range g.AllListeners() {
 		attached, _ := s.GatewayAPI.Attached.Get(l.Ref)
@@ -37,7 +38,7 @@ func routeOf(s *model.Snapshot, r *model.Route, text string) (out Ingress, found
 	for i := range r.Rules {
 		rule, target := ruleText(r, i), route.Target(&r.Rules[i])
 		if whole || contains(text, rule, target) {
-			out.add(func() Route { return Route{rule, target, explain.RouteExample(s, r, i)} })
+			out.add(func() Route { return Route{rule, target, question.RouteExample(s, r, i)} })
 		}
 	}
 	return out, whole || len(out.Routes) > 0

@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/file"
@@ -47,7 +48,7 @@ func TestGatewaysAndRoutesAreListedAndDrawn(t *testing.T) {
 		addIngresses(&state, s, findings{gateways: map[model.ObjectRef]Health{stray: {Broken: true, Rank: 1}}},
 			filter{text: text})
 		for _, i := range state.Ingresses {
-			r, err := explain.Explain(explain.World{Snapshot: s, Planned: true}, explain.Query{To: i.Routes[0].URL, From: "lan"})
+			r, err := trace.Explain(explain.World{Snapshot: s, Planned: true}, explain.Query{To: i.Routes[0].URL, From: "lan"})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
 )
 
@@ -60,8 +60,8 @@ func (s *server) check(ctx context.Context) (findings, error) {
 	return out, nil
 }
 
-func (h Health) with(f explain.Finding, rank int) Health {
-	broken := f.Severity == explain.Broken
+func (h Health) with(f check.Finding, rank int) Health {
+	broken := f.Severity == check.Broken
 	h.Rank, h.Broken = cmp.Or(h.Rank, rank), h.Broken || broken
 	if len(h.Findings) < maxFindings {
 		h.Findings = append(h.Findings, Finding{f.Reason, cmp.Or(f.Advice...), broken})

@@ -16,12 +16,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"minato/internal/inspect/dashboard"
-	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
 )
 
-func finding(severity explain.Severity, kind, name, reason string) explain.Finding {
-	return explain.Finding{Severity: severity, Kind: kind, Namespace: "default", Name: name, Reason: reason}
+func finding(severity check.Severity, kind, name, reason string) check.Finding {
+	return check.Finding{Severity: severity, Kind: kind, Namespace: "default", Name: name, Reason: reason}
 }
 
 func TestTheWorstComeFirstEvenIfTheirNamesAreBeyondTheLimit(t *testing.T) {
@@ -36,9 +36,9 @@ func TestTheWorstComeFirstEvenIfTheirNamesAreBeyondTheLimit(t *testing.T) {
 		e.SetIngress(&model.Ingress{Name: name("x")})
 	})
 	got := ask[dashboard.State](t, dashboard.Handler(config(s, nil,
-		finding(explain.Broken, "Service", "z", "no pod"), finding(explain.Broken, "Service", "deleted", "no pod"),
-		finding(explain.Broken, "Ingress", "x", "no Service"), finding(explain.Broken, "Service", "y", "no port"),
-		finding(explain.Doubtful, "Service", "x", "odd port"), finding(explain.Doubtful, "Service", "z", "odd port"),
+		finding(check.Broken, "Service", "z", "no pod"), finding(check.Broken, "Service", "deleted", "no pod"),
+		finding(check.Broken, "Ingress", "x", "no Service"), finding(check.Broken, "Service", "y", "no port"),
+		finding(check.Doubtful, "Service", "x", "odd port"), finding(check.Doubtful, "Service", "z", "odd port"),
 	)), "/state")
 	var first []string
 	for _, s := range got.Services[:4] {
@@ -55,7 +55,7 @@ func TestTheWorstComeFirstEvenIfTheirNamesAreBeyondTheLimit(t *testing.T) {
 
 func TestAFailedCheckDoesNotLookLikeAHealthyCluster(t *testing.T) {
 	c := config(model.Empty(), nil)
-	c.Check = func(context.Context) (explain.Report, error) { return explain.Report{}, errors.New("no API") }
+	c.Check = func(context.Context) (check.Report, error) { return check.Report{}, errors.New("no API") }
 	if got := ask[dashboard.State](t, dashboard.Handler(c), "/state"); got.Checked ||
 		!slices.Equal(got.NotChecked, []string{"all Services and Ingresses: no API"}) {
 		t.Errorf("%+v", got)
@@ -162,10 +162,10 @@ func countChecks(t *testing.T, pages int, busy bool, duration time.Duration) int
 	source, c := new(churning), config(nil, nil)
 	source.busy.Store(busy)
 	var checks atomic.Int32
-	c.Source, c.Check = source, func(context.Context) (explain.Report, error) {
+	c.Source, c.Check = source, func(context.Context) (check.Report, error) {
 		checks.Add(1)
 		time.Sleep(duration)
-		return explain.Report{}, nil
+		return check.Report{}, nil
 	}
 	page := dashboard.Handler(c)
 	ctx, cancel := context.WithTimeout(t.Context(), 99500*time.Millisecond) // between two checks

@@ -97,7 +97,7 @@ func (w *way) connection(r explain.Result, toProxy bool) {
 	if r.Node != "" {
 		w.add("entry node", entryStop(r))
 	} else if r.Addr.IsValid() && len(r.Backends) == 0 {
-		w.add("address", stop(Passes, written(r.Addr), prefixed("Service ", r.Service)))
+		w.add("address", stop(Passes, written(r.Addr), model.Prefixed("Service ", r.Service)))
 	}
 	if r.Gateway != nil {
 		w.gateway(r)
@@ -129,7 +129,7 @@ func (w *way) gateway(r explain.Result) {
 		backends, unused = r.HTTP.Backends, r.HTTP.LeftOut
 	}
 	if g.Name != "" {
-		w.add("Gateway", stop(Passes, g.Name, prefixed("listener ", g.ListenerText), prefixed("class ", g.Class)))
+		w.add("Gateway", stop(Passes, g.Name, model.Prefixed("listener ", g.ListenerText), model.Prefixed("class ", g.Class)))
 	}
 	if g.Route != "" {
 		w.add("route", stop(Passes, g.Route, append([]string{fmt.Sprintf("rules[%d]", *g.Rule)}, g.Filters...)...))
@@ -209,7 +209,8 @@ func sourceStop(o explain.Origin) Stop {
 }
 
 func entryStop(r explain.Result) Stop {
-	service := prefixed("Service ", r.Service) + prefixed(", its ", r.Kind) + prefixed(", policy ", r.Policy)
+	service := model.Prefixed("Service ", r.Service) + model.Prefixed(", its ", r.Kind) +
+		model.Prefixed(", policy ", r.Policy)
 	if r.SeveralEntries() && !r.BGP.OnLAN {
 		service += "; the router may choose another node that advertises the address"
 	}
@@ -226,7 +227,7 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 		class = i.Class
 	}
 	if len(r.HTTP.Proxies) == 0 {
-		return []Stop{stop(Passes, "the Ingress controller"+prefixed(" of class ", class))}
+		return []Stop{stop(Passes, "the Ingress controller"+model.Prefixed(" of class ", class))}
 	}
 	namespace, _, _ := strings.Cut(r.HTTP.Proxies[0], "/")
 	nodeOf := map[string]string{}
@@ -236,7 +237,7 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 		}
 	}
 	for _, pod := range r.HTTP.Proxies {
-		all = append(all, stop(Passes, pod, prefixed("class ", class)).on(nodeOf[pod]))
+		all = append(all, stop(Passes, pod, model.Prefixed("class ", class)).on(nodeOf[pod]))
 	}
 	return all
 }
@@ -260,21 +261,13 @@ func endpointStops(used []explain.Choice, unused []explain.LeftOut, proxies bool
 		case c.Verdict == explain.Delivered:
 			add(Passes, c.Addr, c.Pod, c.Node, share, c.Beyond)
 		default:
-			add(Fails, c.Addr, c.Pod, c.Node, share, string(c.Verdict)+prefixed(": ", c.Beyond))
+			add(Fails, c.Addr, c.Pod, c.Node, share, string(c.Verdict)+model.Prefixed(": ", c.Beyond))
 		}
 	}
 	for _, l := range unused {
 		add(LeftOut, l.Addr, l.Pod, l.Node, "", l.Reason)
 	}
 	return all
-}
-
-// prefixed returns the text with a prefix, or nothing if the text is empty.
-func prefixed(prefix, text string) string {
-	if text == "" {
-		return ""
-	}
-	return prefix + text
 }
 
 // written formats an address, without its port if that is 0.

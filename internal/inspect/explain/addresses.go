@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -10,8 +11,8 @@ import (
 
 // The methods in this file say who has an address.
 
-// owner returns the Service that has the address a, not counting NodePorts.
-func (w *World) owner(a netip.Addr) *model.Service {
+// Owner returns the Service that has the address a, not counting NodePorts.
+func (w *World) Owner(a netip.Addr) *model.Service {
 	for s := range w.Snapshot.Services() {
 		if slices.Contains(s.ClusterIPs, a) || slices.Contains(s.LoadBalancerAddrs, a) {
 			return s
@@ -23,24 +24,24 @@ func (w *World) owner(a netip.Addr) *model.Service {
 	return nil
 }
 
-// nameOf returns the fully qualified name of a Service, without its final dot.
-func (w *World) nameOf(n model.ServiceName) string {
+// NameOf returns the fully qualified name of a Service, without its final dot.
+func (w *World) NameOf(n model.ServiceName) string {
 	return n.Name + "." + n.Namespace + ".svc." + w.Zone.Domain
 }
 
-// named returns the Service that has a fully qualified name; nil if there is none.
-func (w *World) named(name string) *model.Service {
-	front, ok := strings.CutSuffix(name, ".svc."+w.Zone.Domain)
-	labels := strings.Split(front, ".")
+// Named returns the Service that has a fully qualified name; nil if there is none.
+func (w *World) Named(name string) *model.Service {
+	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.Domain)
+	labels := strings.Split(short, ".")
 	if !ok || len(labels) != 2 {
 		return nil
 	}
 	return w.Snapshot.Service(model.ServiceName{Namespace: labels[1], Name: labels[0]})
 }
 
-// frontend finds the frontend at an address. An exact match takes precedence over a NodePort, which exists on every
+// FrontendAt finds the frontend at an address. An exact match takes precedence over a NodePort, which exists on every
 // node.
-func (w *World) frontend(a netip.AddrPort, p model.Protocol) (s *model.Service, f model.Frontend, ok bool) {
+func (w *World) FrontendAt(a netip.AddrPort, p model.Protocol) (s *model.Service, f model.Frontend, ok bool) {
 	node := w.Snapshot.LocalNode(a.Addr())
 	for svc := range w.Snapshot.Services() {
 		for _, g := range svc.Frontends {
@@ -59,71 +60,74 @@ func (w *World) frontend(a netip.AddrPort, p model.Protocol) (s *model.Service, 
 	return s, f, ok
 }
 
-// nodeOfPods returns the node whose pod range contains a; nil if there is none.
-func (w *World) nodeOfPods(a netip.Addr) *model.Node {
+// NodeOfPods returns the node whose pod range contains a; nil if there is none.
+func (w *World) NodeOfPods(a netip.Addr) *model.Node {
 	for n := range w.Snapshot.Nodes() {
-		if slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) {
+		if model.Within(n.PodCIDRs, a) {
 			return n
 		}
 	}
 	return nil
 }
 
-// ofPods reports whether an address lies in a pod range.
-func (w *World) ofPods(a netip.Addr) bool {
-	return w.IsPod != nil && w.IsPod(a) || model.Within(w.PodCIDRs, a) || w.nodeOfPods(a) != nil
+// InServiceRange reports whether an address lies in a range of ClusterIPs.
+func (w *World) InServiceRange(a netip.Addr) bool {
+	return model.Within(w.ServiceCIDRs, a)
 }
 
-// outsideCluster reports whether an address belongs to neither a node nor a pod.
-func (w *World) outsideCluster(a netip.Addr) bool {
-	return !w.ofPods(a) && w.Snapshot.LocalNode(a) == nil
-}
-
-func (w *World) inServiceRange(a netip.Addr) bool {
-	return slices.ContainsFunc(w.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
-}
-
-// unrouted returns the outcome of a connection to a virtual address that no machine has.
-func (w *World) unrouted(a netip.Addr) (v Verdict, how string) {
-	switch {
-	case w.Refuses == nil:
-		return Dropped, "nothing there answers"
-	case w.Refuses(a):
-		return Refused, "this machine refuses connections to it"
+// NamespaceOf returns the namespace in a fully qualified name of a Service or pod; empty for other names.
+func (w *World) NamespaceOf(name string) string {
+	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.Domain)
+	if !ok {
+		return ""
 	}
-	return Dropped, "this machine treats it as an address outside the cluster"
+	return short[strings.LastIndexByte(short, '.')+1:]
 }
 
-// entry returns the node to which the machine on the LAN routes an address of a pod or Service; nil if there is none.
-func (w *World) entry(from Origin, a netip.Addr) *model.Node {
-	if from.Kind != fromLAN || !w.routesKnown(from) {
-		return nil
-	}
-	if !w.inServiceRange(a) && !w.ofPods(a) && w.owner(a) == nil {
-		return nil
-	}
-	if gateway := w.Gateway(a); gateway.IsValid() {
-		return w.Snapshot.LocalNode(gateway)
+// Backend returns the first backend of any Service for which is returns true.
+func (w *World) Backend(is func(*model.Backend) bool) *model.Backend {
+	for s := range w.Snapshot.Services() {
+		for b := range s.AllBackends() {
+			if is(b) {
+				return b
+			}
+		}
 	}
 	return nil
 }
 
-// listens reports whether a program on a node listens at one of its addresses. known is false if that cannot be
-// determined.
-func (w *World) listens(r *Result, n *model.Node, a netip.AddrPort, p model.Protocol) (yes, known bool) {
-	if w.Listens == nil {
-		return false, false
+// SomeNode returns the first node that is ready, or else the first one; nil if there is none.
+func (w *World) SomeNode() (first *model.Node) {
+	for n := range w.Snapshot.Nodes() {
+		if n.Ready {
+			return n
+		}
+		first = cmp.Or(first, n)
 	}
-	yes, err := w.Listens(n.Name, a, p)
-	if err != nil {
-		r.uncheckedf("the listening programs of %s: %v", n.Name, err)
-	}
-	return yes, err == nil
+	return first
 }
 
-// noWay ends a connection from the LAN to an address that can be reached only from within the cluster.
-func (w *World) noWay(r *Result, what string) {
-	a := r.Addr.Addr()
-	verdict, how := w.unrouted(a)
-	r.end(verdict, "%s is %s: only pods and nodes of the cluster can reach it, and %s", a, what, how)
+// Pick returns the first address of the origin's family, or else the first address.
+func (w *World) Pick(from Origin, all []netip.Addr) netip.Addr {
+	ipv6 := from.Addr.Is6()
+	if n := w.Snapshot.NodeNamed(from.Node); n != nil && !from.Addr.IsValid() {
+		ipv6 = n.Addr(true).IsValid() && !n.Addr(false).IsValid()
+	}
+	for _, a := range all {
+		if a.Is6() == ipv6 {
+			return a
+		}
+	}
+	return all[0]
+}
+
+// Visible reports whether the Services of a namespace are known.
+func (w *World) Visible(namespace string) bool {
+	return w.Only == nil || namespace == "" || slices.Contains(w.Only, namespace)
+}
+
+// Hidden is the error for a connection into a namespace that is not Visible.
+func Hidden(namespace string) error {
+	return Questionf("this account may not list the services and endpointslices in namespace %s, where the connection "+
+		"goes; use an account that may", namespace)
 }

@@ -9,7 +9,16 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/trace"
 )
+
+// speakers are nodes of which only the BGP sessions are known.
+type speakers struct {
+	explain.Unseen
+	sessions []explain.Session
+}
+
+func (s speakers) Sessions([]string) []explain.Session { return s.sessions }
 
 // sessionsOf reads the file "sessions" of a script, whose lines are NODE PEER STATE [REASON].
 func sessionsOf(text string) (all []explain.Session) {
@@ -37,8 +46,8 @@ func TestTheRouteOfThisMachineLeadsToAnEntryNode(t *testing.T) {
 		"172.30.0.254": {"node1", ""},
 		"192.168.1.1":  {"node1", "this machine has no route to 192.0.2.1 through a node or a BGP peer"},
 	} {
-		w.Gateway = func(netip.Addr) netip.Addr { return netip.MustParseAddr(gateway) }
-		r, err := explain.Explain(w, explain.Query{To: "192.0.2.1:80", From: "lan"})
+		w.Outside = machine{gateway: netip.MustParseAddr(gateway)}
+		r, err := trace.Explain(w, explain.Query{To: "192.0.2.1:80", From: "lan"})
 		if err != nil || r.Node != want.node || r.Doubt != want.doubt || !r.SeveralEntries() {
 			t.Errorf("through %s: node %q, doubt %q, %+v, %v", gateway, r.Node, r.Doubt, r.BGP, err)
 		}

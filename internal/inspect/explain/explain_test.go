@@ -22,6 +22,9 @@ import (
 
 	"minato/internal/dns"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/file"
@@ -50,11 +53,9 @@ func world(t testing.TB, data []byte, silent ...string) explain.World {
 	}
 	return explain.World{
 		Snapshot: snapshot, Names: table.View(), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-		Refuses: func(a netip.Addr) bool {
-			return netip.MustParsePrefix("10.96.0.0/12").Contains(a) || netip.MustParsePrefix("10.244.0.0/16").Contains(a)
-		},
-		Front: model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"},
-		DNS:   model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, LocalDNS: true,
+		Outside: machine{},
+		Front:   model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"},
+		DNS:     model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, LocalDNS: true,
 		Pods: api{podsOf(t, data), policiesOf(t, data)},
 		Resolve: func(name string) ([]netip.Addr, error) {
 			switch name {
@@ -66,6 +67,36 @@ func world(t testing.TB, data []byte, silent ...string) explain.World {
 			return nil, nil
 		},
 	}
+}
+
+// machine refuses connections to the ranges of Services and pods.
+type machine struct {
+	explain.Unseen
+	gateway netip.Addr
+	alone   netip.Addr // if valid, the only client that gets to the nodes
+}
+
+func (machine) Refuses(a netip.Addr) (bool, error) {
+	return netip.MustParsePrefix("10.96.0.0/12").Contains(a) || netip.MustParsePrefix("10.244.0.0/16").Contains(a), nil
+}
+
+func (m machine) Gateway(netip.Addr) netip.Addr { return m.gateway }
+
+func (m machine) KeptOut(client, to netip.Addr) bool {
+	return m.alone.IsValid() && client != m.alone && to.Is4() && to.As4()[0] == 172
+}
+
+// emptyNodes are nodes on which no program listens.
+type emptyNodes struct {
+	explain.Unseen
+	asked *int
+}
+
+func (emptyNodes) SeesSockets() (ofNodes, ofPods bool) { return true, false }
+
+func (n emptyNodes) Listens(string, netip.AddrPort, model.Protocol) (bool, error) {
+	*n.asked++
+	return false, nil
 }
 
 // pods holds the pods of a world.yaml and stands in for the API.
@@ -225,7 +256,7 @@ func runScript(t *testing.T, script string, objects []byte) {
 		}
 		commands++
 		w := world(t, objects, silent...)
-		w.Sessions = func([]string) []explain.Session { return sessions }
+		w.Nodes = speakers{sessions: sessions}
 		got := command(t, w, strings.Fields(args))
 		if d := cmp.Diff(string(f.Data), got); d != "" && !*update {
 			t.Errorf("%s differs (-want +got; go test -update writes it anew):\n%s", f.Name, d)
@@ -245,8 +276,8 @@ func runScript(t *testing.T, script string, objects []byte) {
 func command(t *testing.T, w explain.World, args []string) string {
 	if args[0] == "--all" {
 		var b strings.Builder
-		r := explain.Check(w, strings.TrimPrefix(strings.Join(args[1:], " "), "-n "))
-		_ = r.WriteText(&b) // a Builder takes everything
+		r := check.Run(w, strings.TrimPrefix(strings.Join(args[1:], " "), "-n "))
+		_ = printer.Report(&b, r) // a Builder takes everything
 		return fmt.Sprintf("%sexit %d\n", &b, r.ExitCode())
 	}
 	q := explain.Query{To: args[0]}
@@ -262,7 +293,7 @@ func command(t *testing.T, w explain.World, args []string) string {
 			t.Fatalf("no flag %s", args[i])
 		}
 	}
-	r, err := explain.Explain(w, q)
+	r, err := trace.Explain(w, q)
 	if err != nil {
 		if !errors.Is(err, explain.ErrQuestion) {
 			t.Errorf("%v is no ErrQuestion", err)
@@ -270,7 +301,7 @@ func command(t *testing.T, w explain.World, args []string) string {
 		return "error: " + err.Error() + "\n"
 	}
 	var b bytes.Buffer
-	if err := r.WriteText(&b); err != nil {
+	if err := printer.Result(&b, r); err != nil {
 		t.Fatal(err)
 	}
 	fmt.Fprintf(&b, "exit %d\n", r.Verdict.ExitCode())
@@ -282,7 +313,7 @@ func TestResultAsJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := explain.Explain(world(t, objects), explain.Query{To: "web:80", From: "pod/default/client"})
+	r, err := trace.Explain(world(t, objects), explain.Query{To: "web:80", From: "pod/default/client"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -313,7 +344,7 @@ func TestAMachineBetweenClientAndNodesKeepsOthersOut(t *testing.T) {
 	w := world(t, data)
 	host, stranger := netip.MustParseAddr("172.30.0.1"), netip.MustParseAddr("192.0.2.7")
 	w.LAN = []netip.Addr{host}
-	w.KeptOut = func(client, to netip.Addr) bool { return client != host && to.Is4() && to.As4()[0] == 172 }
+	w.Outside = machine{alone: host}
 	for _, tt := range []struct {
 		from, to string
 		want     explain.Verdict
@@ -325,7 +356,7 @@ func TestAMachineBetweenClientAndNodesKeepsOthersOut(t *testing.T) {
 		{stranger.String(), "172.30.0.1:6443", explain.Dropped},   // the API
 		{"pod/default/client", "172.30.0.12:30080", explain.Delivered},
 	} {
-		r, err := explain.Explain(w, explain.Query{To: tt.to, From: tt.from})
+		r, err := trace.Explain(w, explain.Query{To: tt.to, From: tt.from})
 		if err != nil || r.Verdict != tt.want {
 			t.Errorf("%s from %s: %s, %v, want %s", tt.to, tt.from, r.Verdict, err, tt.want)
 		}
@@ -356,12 +387,12 @@ func TestLargeServicesAreSummarised(t *testing.T) {
 		[]byte(yaml.String()+
 			"---\n{apiVersion: v1, kind: Node, metadata: {name: node1}, spec: {podCIDR: 10.244.0.0/16}, status: {addresses: [{type: InternalIP, address: 172.30.0.11}]}}\n"))
 	for _, to := range []string{"svc/large", "large-headless:80", "svc/large-headless"} {
-		r, err := explain.Explain(w, explain.Query{To: to})
+		r, err := trace.Explain(w, explain.Query{To: to})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var text strings.Builder
-		if err := r.WriteText(&text); err != nil {
+		if err := printer.Result(&text, r); err != nil {
 			t.Fatal(err)
 		}
 		if len(r.Backends) != 4500 || len(r.LeftOut) != 500 || strings.Count(text.String(), "\n") > 20 || text.Len() > 2000 ||
@@ -388,8 +419,8 @@ func TestWaysBetweenNodesAreFollowedOnce(t *testing.T) {
 	}
 	w := world(t, []byte(yaml))
 	asked := 0
-	w.Listens = func(string, netip.AddrPort, model.Protocol) (bool, error) { asked++; return false, nil }
-	r, err := explain.Explain(w, explain.Query{To: "svc/round"})
+	w.Nodes = emptyNodes{asked: &asked}
+	r, err := trace.Explain(w, explain.Query{To: "svc/round"})
 	if err != nil || r.Verdict != explain.Refused {
 		t.Errorf("%s, %v", r.Verdict, err)
 	}

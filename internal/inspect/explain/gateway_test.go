@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/trace"
 )
 
 func TestTheCertificateOfAListener(t *testing.T) {
@@ -37,7 +38,7 @@ func TestTheCertificateOfAListener(t *testing.T) {
 `, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: leaf}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), "apiVersion: gateway.networking.k8s.io/v1"))
 	for host, valid := range map[string]bool{"shop.example.com": true, "a.shop.example.com": false} {
-		r, err := explain.Explain(w, explain.Query{To: "gateway/edge=https://" + host})
+		r, err := trace.Explain(w, explain.Query{To: "gateway/edge=https://" + host})
 		if err != nil || r.Verdict != explain.Delivered || r.HTTP.Certificate != "a certificate for *.example.com" ||
 			strings.HasPrefix(r.Doubt, "no certificate") == valid {
 			t.Errorf("%s: %+v, %v", host, r, err)

@@ -10,8 +10,20 @@ import (
 
 	"minato/internal/dataplane/nftables"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 )
+
+// kernel stands for nodes of which only the rules are known.
+type kernel struct {
+	explain.Unseen
+	held func(node string, f explain.Frontend) explain.Held
+}
+
+func (k kernel) Held(node string, f explain.Frontend, _ netip.Addr) (explain.Held, error) {
+	return k.held(node, f), nil
+}
 
 // If the kernel differs from the plan, packets follow the kernel.
 func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
@@ -21,7 +33,7 @@ func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
 	}
 	w := world(t, objects)
 	q := explain.Query{To: "svc/web", From: "pod/default/client"}
-	planned, err := explain.Explain(w, q)
+	planned, err := trace.Explain(w, q)
 	if err != nil || planned.Verdict != explain.Delivered || planned.Counted != nil {
 		t.Fatalf("%+v %v", planned, err)
 	}
@@ -42,13 +54,13 @@ func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
 		{"one backend less", nftables.Held{Found: true, Endpoints: all[1:]}, explain.Delivered,
 			"that of node1 does not have backend " + all[0].String()},
 	} {
-		w.Held = func(node string, f explain.Frontend, _ netip.Addr) (explain.Held, error) {
+		w.Nodes = kernel{held: func(node string, f explain.Frontend) explain.Held {
 			if node != "node1" || f.Addr != planned.Addr {
 				t.Errorf("asked %s for %s", node, f.Addr)
 			}
-			return explain.Held{Held: c.held, Counted: explain.Counted{Forwarded: 12, Dropped: 3}}, nil
-		}
-		r, err := explain.Explain(w, q)
+			return explain.Held{Held: c.held, Counted: explain.Counted{Forwarded: 12, Dropped: 3}}
+		}}
+		r, err := trace.Explain(w, q)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +69,7 @@ func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
 			t.Errorf("%s: %s, %q, want %s, %q", c.name, r.Verdict, r.Kernel, c.verdict, c.says)
 		}
 		var text strings.Builder
-		if err := r.WriteText(&text); err != nil {
+		if err := printer.Result(&text, r); err != nil {
 			t.Fatal(err)
 		}
 		const counted = "by the kernel of node1, to this port so far: 12 forwarded, 0 refused, 3 dropped"

@@ -13,6 +13,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/inspect/remote"
 )
 
@@ -51,12 +54,12 @@ func policy(namespace, spec string) string {
 
 func explained(t *testing.T, w explain.World, q explain.Query) (explain.Result, string) {
 	t.Helper()
-	r, err := explain.Explain(w, q)
+	r, err := trace.Explain(w, q)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var text strings.Builder
-	if err := r.WriteText(&text); err != nil {
+	if err := printer.Result(&text, r); err != nil {
 		t.Fatal(err)
 	}
 	return r, text.String()
@@ -246,12 +249,12 @@ func TestCheckFindsAPortThatAdmitsNoClient(t *testing.T) {
 		"policyTypes: [Egress]":                             "",
 		fromCart:                                            "",
 	} {
-		found := explain.Check(enforcing(t, policy("default", spec)), "default").Findings
-		found = slices.DeleteFunc(found, func(f explain.Finding) bool { return !strings.Contains(f.Reason, "default/p") })
+		found := check.Run(enforcing(t, policy("default", spec)), "default").Findings
+		found = slices.DeleteFunc(found, func(f check.Finding) bool { return !strings.Contains(f.Reason, "default/p") })
 		if advice == "" && len(found) == 0 {
 			continue
 		}
-		if advice == "" || len(found) != 1 || found[0].Name != "web" || found[0].Severity != explain.Doubtful ||
+		if advice == "" || len(found) != 1 || found[0].Name != "web" || found[0].Severity != check.Doubtful ||
 			!strings.Contains(found[0].Advice[0], advice) {
 			t.Errorf("%s: %+v", spec, found)
 		}

@@ -3,7 +3,6 @@ package explain
 import (
 	"net/netip"
 	"net/url"
-	"strings"
 )
 
 // Probe is the record of real connections from the client. Package attempt makes them, and corrects the Result.
@@ -43,26 +42,5 @@ type Asked struct {
 	Gateway netip.Addr
 }
 
-// PodNamespace returns the namespace of an origin that is a pod.
-func (o Origin) PodNamespace() string { return o.namespace }
-
-// probe prints the steps of a probe, and the verdict that it has replaced.
-func (p printer) probe(probe *Probe) {
-	if probe == nil || probe.Error != "" {
-		return
-	}
-	p.line("probe", "from %s", probe.From)
-	for _, s := range probe.Steps {
-		line := s.Step + " " + s.Target + place(s.Pod, s.Node) + ": " + s.Outcome
-		if s.Detail != "" {
-			line += ", " + s.Detail
-		}
-		if s.Differs {
-			line += " (differs from the calculation)"
-		}
-		p.line("", "%s", line)
-	}
-	if probe.Calculated != "" {
-		p.line("calculated", "%s", strings.TrimSuffix(string(probe.Calculated)+": "+probe.CalculatedReason, ": "))
-	}
-}
+// ProbeHint ends the entries of Result.NotChecked that a real connection can settle.
+const ProbeHint = " (--probe tries it)"

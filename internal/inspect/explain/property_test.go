@@ -11,6 +11,8 @@ import (
 
 	"minato/internal/dataplane/nftables"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 )
 
@@ -85,7 +87,7 @@ func TestExplainSaysWhatThePlanDoes(t *testing.T) {
 		to := netip.MustParseAddrPort(rapid.SampledFrom([]string{
 			"10.96.0.20:80", "172.30.0.11:30080", "172.30.0.12:30080", "192.0.2.1:80", "172.30.0.200:80",
 		}).Draw(t, "to"))
-		r, err := explain.Explain(explain.World{Snapshot: s}, explain.Query{To: to.String(), From: from.String()})
+		r, err := trace.Explain(explain.World{Snapshot: s}, explain.Query{To: to.String(), From: from.String()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -150,10 +152,10 @@ func FuzzQuestion(f *testing.F) {
 		[]byte(
 			"{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.20, ports: [{port: 80}]}}\n---\n{apiVersion: v1, kind: Node, metadata: {name: node1}}\n"))
 	f.Fuzz(func(t *testing.T, to, from string) {
-		r, err := explain.Explain(w, explain.Query{To: to, From: from})
+		r, err := trace.Explain(w, explain.Query{To: to, From: from})
 		var text strings.Builder
 		if err == nil {
-			r.WriteText(&text)
+			printer.Result(&text, r)
 		}
 		if err == nil && r.Verdict == "" || err != nil && err.Error() == "" || err == nil &&
 			!strings.Contains(text.String(), "verdict") {

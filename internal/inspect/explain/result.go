@@ -2,62 +2,246 @@ package explain
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 )
 
-func (r *Result) end(v Verdict, reason string, args ...any) {
+// Verdict is the outcome of a new connection.
+type Verdict string
+
+// The verdicts. ExitCode maps them to exit codes.
+const (
+	Delivered  Verdict = "delivered"
+	Refused    Verdict = "refused" // at once: by a TCP reset, an ICMP error, or an error of the Ingress proxy
+	Dropped    Verdict = "dropped" // no answer until the client gives up
+	NoSuchName Verdict = "no such name"
+)
+
+// ExitCode returns the exit code of `minato explain`.
+func (v Verdict) ExitCode() int {
+	switch v {
+	case Refused:
+		return 3
+	case Dropped:
+		return 4
+	case NoSuchName:
+		return 5
+	}
+	return 0
+}
+
+// Result is a complete explanation.
+type Result struct {
+	To       string         `json:"to"`
+	From     Origin         `json:"from"`
+	Protocol string         `json:"protocol"`
+	Revision uint64         `json:"revision"`
+	Lookup   *Lookup        `json:"lookup,omitempty"`
+	Addr     netip.AddrPort `json:"address,omitzero"`
+	Service  string         `json:"service,omitempty"`
+	Kind     string         `json:"kind,omitempty"` // of the frontend
+	Port     string         `json:"port,omitempty"` // name of the Service's port
+	Node     string         `json:"node,omitempty"` // the node that chooses the backend and translates the addresses
+	Scope    string         `json:"scope,omitempty"`
+	Policy   string         `json:"policy,omitempty"`
+	BGP      *Routing       `json:"bgp,omitempty"` // for a connection from outside to an address with routes
+	Backends []Choice       `json:"backends,omitempty"`
+	Pinned   *Pin           `json:"pinned,omitempty"` // by session affinity
+	LeftOut  []LeftOut      `json:"leftOut,omitempty"`
+	HTTP     *Request       `json:"http,omitempty"`    // for what the proxy of an Ingress or a Gateway serves
+	Gateway  *GatewayPath   `json:"gateway,omitempty"` // for what reaches a Gateway, or is meant for a route
+	Counted  *Counted       `json:"counted,omitempty"` // by the node's kernel
+	Kernel   []string       `json:"kernel,omitempty"`  // differences between the node's kernel and the intended state
+	Notes    []string       `json:"notes,omitempty"`
+	Asked    Asked          `json:"-"`
+	Probe    *Probe         `json:"probe,omitempty"` // with --probe
+	// NetworkPolicies is nil if none selects an end of the connection.
+	NetworkPolicies *PolicyReport `json:"networkPolicies,omitempty"`
+	// Doubt is a sign that a delivered connection fails all the same, or does so for some backends.
+	Doubt string `json:"doubt,omitempty"`
+	// NotChecked lists what could still make the real connection differ from the verdict.
+	NotChecked model.Findings `json:"notChecked,omitempty"`
+	Verdict    Verdict        `json:"verdict"`
+	Reason     string         `json:"reason,omitempty"` // why the connection is not delivered, or what is unusual about it
+	Advice     []string       `json:"advice,omitempty"` // changes that would help
+	// OtherPods is the part of Advice about pods that the selector may be meant for.
+	OtherPods []string `json:"-"`
+}
+
+// Lookup describes how a name was resolved.
+type Lookup struct {
+	Name     string       `json:"name"`
+	Resolver string       `json:"resolver,omitempty"` // the resolver and its search path, in words
+	Steps    []Step       `json:"steps"`              // in the order of the search path; the last one gave the answer
+	CNAME    string       `json:"cname,omitempty"`
+	By       string       `json:"by,omitempty"` // the hosts file or a directive of the Corefile, if one has answered
+	Addrs    []netip.Addr `json:"addresses,omitempty"`
+	Outage   bool         `json:"-"` // the cluster's DNS has no ready backend
+	Chosen   netip.Addr   `json:"chosen,omitzero"`
+}
+
+// Step is one queried name with its answer.
+type Step struct {
+	Name   string `json:"name"`
+	Answer string `json:"answer"` // addresses, an alias, or NXDOMAIN or NODATA with the reason
+}
+
+func (l *Lookup) String() string {
+	var b strings.Builder
+	b.WriteString(l.Name)
+	if found := l.Steps[len(l.Steps)-1].Name; found != l.Name {
+		b.WriteString(" is " + found)
+	}
+	if l.CNAME != "" {
+		fmt.Fprintf(&b, ", an alias of %s", l.CNAME)
+	}
+	b.WriteString(": " + Few(l.Addrs))
+	if l.By != "" {
+		b.WriteString(", by " + l.By)
+	}
+	return b.String()
+}
+
+// Choice is a backend that may receive the connection.
+type Choice struct {
+	Addr        netip.AddrPort `json:"address"`
+	Pod         string         `json:"pod,omitempty"`
+	Node        string         `json:"node,omitempty"`
+	Probability float64        `json:"probability"`
+	Source      string         `json:"source"`           // the client address that the backend sees
+	SourceWhy   string         `json:"sourceWhy"`        // "unchanged", or why the address was replaced
+	Condition   string         `json:"condition"`        // of the endpoint
+	Slice       string         `json:"slice,omitempty"`  // name of its EndpointSlice
+	Verdict     Verdict        `json:"verdict"`          // outcome of connections to this backend
+	Beyond      string         `json:"beyond,omitempty"` // where the backend passes them on, or why they get no answer
+
+	PassesOn bool `json:"-"` // to another Service
+}
+
+// LeftOut is a backend that is not used, with the reason.
+type LeftOut struct {
+	Addr   netip.AddrPort `json:"address"`
+	Pod    string         `json:"pod,omitempty"`
+	Node   string         `json:"node,omitempty"`
+	Slice  string         `json:"slice,omitempty"`
+	Reason string         `json:"reason"`
+}
+
+// Request describes how the Ingress proxy routes an HTTP request.
+type Request struct {
+	Host        string `json:"host"`
+	Path        string `json:"path"`
+	Certificate string `json:"certificate,omitempty"` // description of the certificate that clients see; HTTPS only
+	Route       string `json:"route,omitempty"`
+	Service     string `json:"-"` // of the route, as "namespace/name"
+	// Proxies are the pods of another Ingress controller, as "namespace/name", if they are known.
+	Proxies  []string  `json:"proxies,omitempty"`
+	Backends []Choice  `json:"backends,omitempty"`
+	LeftOut  []LeftOut `json:"leftOut,omitempty"`
+	Others   []string  `json:"notUsed,omitempty"` // rules that the user may have meant, and why they do not apply
+
+	Ingress model.IngressName `json:"-"` // of Route, for the dashboard
+}
+
+// Proxy names the program that passes a request on, for a sentence.
+func (r Result) Proxy() string {
+	if r.Gateway != nil {
+		return "the Gateway"
+	}
+	return "the Ingress proxy"
+}
+
+// Headline returns the verdict with its reason, as one sentence.
+func (r Result) Headline() string {
+	if doubt := r.Doubt; doubt != "" {
+		r.Doubt = ""
+		return r.Headline() + "; but " + doubt
+	}
+	if r.DependsOnEntry() && !r.BGP.OnLAN && r.Probe == nil {
+		r.BGP = nil
+		return r.Headline() + ", if the router chooses " + r.Node
+	}
+	switch {
+	case r.Reason != "":
+		return string(r.Verdict) + ": " + r.Reason
+	case r.Pinned != nil:
+		return fmt.Sprintf("%s: to %s, which the client keeps by session affinity", r.Verdict, r.Pinned.Backend)
+	}
+	return fmt.Sprintf("%s: %s", r.Verdict, r.Arrival())
+}
+
+// Arrival says where a delivered connection arrives.
+func (r Result) Arrival() string {
+	if len(r.Backends) == 1 {
+		return "to " + r.Backends[0].Addr.String()
+	}
+	failing := 0
+	for _, c := range r.Backends {
+		if c.Verdict != Delivered {
+			failing++
+		}
+	}
+	if failing > 0 {
+		return fmt.Sprintf("to one of %d backends, of which %d will not answer", len(r.Backends), failing)
+	}
+	return fmt.Sprintf("to one of %d backends", len(r.Backends))
+}
+
+// End sets the verdict and its reason.
+func (r *Result) End(v Verdict, reason string, args ...any) {
 	r.Verdict, r.Reason = v, fmt.Sprintf(reason, args...)
 }
 
-func (r *Result) notef(format string, v ...any) {
+// Notef adds a fact that does not change the verdict.
+func (r *Result) Notef(format string, v ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, v...))
 }
 
-// uncheckedf records something that the verdict depends on, and that explain cannot see.
-func (r *Result) uncheckedf(format string, v ...any) {
+// Uncheckedf records something that the verdict depends on, and that explain cannot see.
+func (r *Result) Uncheckedf(format string, v ...any) {
 	r.NotChecked.Add(model.Unchecked.Findingf(format, v...))
 }
 
-func (r *Result) advise(format string, v ...any) {
+// Advise adds a change that would help.
+func (r *Result) Advise(format string, v ...any) {
 	r.Advice = append(r.Advice, fmt.Sprintf(format, v...))
 }
 
-// adviseOutside lists the addresses at which a Service can be reached from outside the cluster.
-func (r *Result) adviseOutside(s *model.Service) {
-	for _, f := range s.Frontends {
-		switch f.Kind {
-		case model.NodePort:
-			r.advise("from outside it answers at port %d/%s of every node", f.Addr.Port(), f.Protocol)
-		case model.LoadBalancer, model.ExternalIP:
-			r.advise("from outside it answers at %s/%s", f.Addr, f.Protocol)
-		}
-	}
-	if len(r.Advice) == 0 {
-		r.advise("to let others in, make it `type: NodePort` or `type: LoadBalancer`")
-	}
-}
-
-func (r *Result) even() {
+// Even gives all backends the same probability.
+func (r *Result) Even() {
 	for i := range r.Backends {
 		r.Backends[i].Probability = 1 / float64(len(r.Backends))
 	}
 }
 
-// unanswered changes the verdict to that of the first backend if no backend answers.
-func (r *Result) unanswered() {
+// Unanswered changes the verdict to that of the first backend if no backend answers.
+func (r *Result) Unanswered() {
 	answers := func(c Choice) bool { return c.Verdict == Delivered }
 	if len(r.Backends) == 0 || slices.ContainsFunc(r.Backends, answers) {
 		return
 	}
 	first := r.Backends[0]
-	r.end(first.Verdict, "%s, the endpoint of Service %s, does not answer: %s", first.Addr, r.Service, first.Beyond)
+	r.End(first.Verdict, "%s, the endpoint of Service %s, does not answer: %s", first.Addr, r.Service, first.Beyond)
 	if len(r.Backends) > 1 {
-		r.end(first.Verdict, "none of the %d endpoints of Service %s answers; %s: %s", len(r.Backends), r.Service,
+		r.End(first.Verdict, "none of the %d endpoints of Service %s answers; %s: %s", len(r.Backends), r.Service,
 			first.Addr, first.Beyond)
 	}
-	if first.Addr.Addr() != r.From.Addr || r.From.Kind != fromPod { // a pod that gets itself has its own advice
-		r.advise("use addresses of pods or machines in EndpointSlice %s", first.Slice)
+	if first.Addr.Addr() != r.From.Addr || r.From.Kind != FromPod { // a pod that gets itself has its own advice
+		r.Advise("use addresses of pods or machines in EndpointSlice %s", first.Slice)
 	}
 }
+
+// Deliver, Refuse, Drop and NoName are End for each verdict.
+func (r *Result) Deliver(reason string, v ...any) { r.End(Delivered, reason, v...) }
+func (r *Result) Refuse(reason string, v ...any)  { r.End(Refused, reason, v...) }
+func (r *Result) Drop(reason string, v ...any)    { r.End(Dropped, reason, v...) }
+func (r *Result) NoName(reason string, v ...any)  { r.End(NoSuchName, reason, v...) }
+
+// Two values of Choice.SourceWhy.
+const (
+	Unchanged     = "unchanged"
+	LeavesCluster = "masqueraded because the backend is outside the cluster"
+)

@@ -36,7 +36,7 @@ func (a Agents) Annotate(r *explain.Result) {
 }
 
 // Attach adds to a World what only the pods of minato know. It asks one agent now, for the heartbeats and the settings
-// of the proxy. The functions that it adds ask a node when they are called, until ctx ends. Attach cannot fail: without
+// of the proxy. The explain.Nodes that it adds asks a node for each call, until ctx ends. Attach cannot fail: without
 // an answer, the World stays as it is.
 func (c *Cluster) Attach(ctx context.Context, w *explain.World) Agents {
 	pods, _, err := c.find(ctx, "")
@@ -73,7 +73,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) Agents {
 		w.Front, w.FrontInPods = model.IngressService, false
 	}
 	if r.Does(report.LoadBalancer) {
-		w.Unannounced, w.Sessions = n.unannounced, n.sessions
+		w.Nodes, n.announces = n, true
 		l, _ := ask[*report.Pools](ctx, c, p, "/inspect/"+report.InspectPools, url.Values{"bgp": {"true"}}, c.Timeout)
 		if l != nil { // otherwise explain goes by the custom resources, or says that it does not know the announcer
 			w.Snapshot = withPools(w.Snapshot, l)
@@ -82,12 +82,12 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) Agents {
 	if a.Proxy = r.Does(report.Proxy); !a.Proxy {
 		return a
 	}
-	w.Held, w.Listens = n.held, n.listens
+	w.Nodes, n.forwards, w.IPTables = n, true, false
 	if m, err := c.machine(ctx, node{p.Node, []Pod{p}}); err == nil && len(m.KubeProxy) > 0 {
 		a.notes = append(a.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
 			"translate it, and minato does not count it", p.Node))
 	} else if err == nil {
-		w.Proxy, w.IPTables = &m.Proxy, false
+		w.Proxy = &m.Proxy
 	}
 	return a
 }
@@ -129,9 +129,11 @@ func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 // nodeReader asks the agents of single nodes. A node that has failed once is not asked again, so that it costs one
 // timeout at most.
 type nodeReader struct {
+	explain.Unseen
 	*Cluster
-	ctx   context.Context
-	nodes map[string]node
+	ctx                 context.Context
+	nodes               map[string]node
+	forwards, announces bool // the jobs of the agents
 
 	mu      sync.Mutex // guards the fields below
 	failed  map[string]error
@@ -155,7 +157,10 @@ func parameters(at netip.AddrPort, p model.Protocol) url.Values {
 	return url.Values{"address": {at.String()}, "protocol": {fmt.Sprint(uint8(p))}}
 }
 
-func (n *nodeReader) held(node string, f explain.Frontend, client netip.Addr) (held explain.Held, err error) {
+func (n *nodeReader) Held(node string, f explain.Frontend, client netip.Addr) (held explain.Held, err error) {
+	if !n.forwards {
+		return held, explain.ErrUnseen
+	}
 	v := parameters(f.Addr, f.Protocol)
 	v.Set("scope", f.Scope.String())
 	v.Set("nodePort", fmt.Sprint(f.NodePort))
@@ -169,7 +174,12 @@ func (n *nodeReader) held(node string, f explain.Frontend, client netip.Addr) (h
 	return held, err
 }
 
-func (n *nodeReader) listens(node string, at netip.AddrPort, protocol model.Protocol) (yes bool, err error) {
+func (n *nodeReader) SeesSockets() (ofNodes, ofPods bool) { return n.forwards, false }
+
+func (n *nodeReader) Listens(node string, at netip.AddrPort, protocol model.Protocol) (yes bool, err error) {
+	if !n.forwards {
+		return false, explain.ErrUnseen
+	}
 	if protocol == model.SCTP {
 		return false, errors.New("sockets of SCTP cannot be listed")
 	}
@@ -180,8 +190,11 @@ func (n *nodeReader) listens(node string, at netip.AddrPort, protocol model.Prot
 	return yes, err
 }
 
-// unannounced returns nothing for a node that does not answer. The line about its kernel says that.
-func (n *nodeReader) unannounced(node string, addr netip.Addr) (why string) {
+// Unannounced returns nothing for a node that does not answer. The line about its kernel says that.
+func (n *nodeReader) Unannounced(node string, addr netip.Addr) (why string) {
+	if !n.announces {
+		return ""
+	}
 	_ = n.read(node, func(p Pod) error {
 		if n.reports[node] == nil {
 			r, err := n.servingReport(p)

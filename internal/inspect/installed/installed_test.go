@@ -263,7 +263,7 @@ func TestAMissingRightIsNamedOnceAndNotTriedForEachPod(t *testing.T) {
 
 	world, r := explain.World{Snapshot: model.Empty()}, explain.Result{Policy: "Cluster"}
 	w.open("").Attach(t.Context(), &world).Annotate(&r)
-	if world.Held != nil || len(r.NotChecked) != 1 || !strings.HasSuffix(r.NotChecked[0].Text, right) {
+	if world.Nodes != nil || len(r.NotChecked) != 1 || !strings.HasSuffix(r.NotChecked[0].Text, right) {
 		t.Errorf("explain has not checked %q", r.NotChecked)
 	}
 }

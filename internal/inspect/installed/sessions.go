@@ -77,8 +77,11 @@ func advertisers(r *report.Routing) string {
 	return fmt.Sprintf("BGP: %s and up to %d more", nodes[0], len(nodes)-1+r.More)
 }
 
-// sessions asks the agents of the first nodes, all at once. The sessions of other nodes stay unknown.
-func (n *nodeReader) sessions(nodes []string) (all []explain.Session) {
+// Sessions asks the agents of the first nodes, all at once. The sessions of other nodes stay unknown.
+func (n *nodeReader) Sessions(nodes []string) (all []explain.Session) {
+	if !n.announces {
+		return nil
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	nodes = nodes[:min(len(nodes), parallel)]

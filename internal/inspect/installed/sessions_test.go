@@ -86,7 +86,7 @@ func TestExplainGetsSessionsAndLabelsFromTheAgents(t *testing.T) {
 	w.open("").Attach(t.Context(), &in)
 	want := []explain.Session{{Node: "node1", Peer: "tor", State: explain.SessionUp},
 		{Node: "node2", Peer: "tor", State: explain.SessionDown, Reason: "connection refused"}}
-	if d := cmp.Diff(want, in.Sessions([]string{"node1", "node2", "node3", "without-agent"})); d != "" {
+	if d := cmp.Diff(want, in.Nodes.Sessions([]string{"node1", "node2", "node3", "without-agent"})); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
 	if s := in.Snapshot; len(s.LoadBalancing.Peers) != 1 || s.NodeNamed("node1").Labels["rack"] != "left" {

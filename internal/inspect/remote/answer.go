@@ -11,6 +11,8 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/source/inventory"
 )
@@ -18,7 +20,7 @@ import (
 // Explain answers a question.
 func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	q.Namespace = cmp.Or(q.Namespace, c.Namespace)
-	r, err := explain.Explain(c.World, q)
+	r, err := trace.Explain(c.World, q)
 	if unread := c.inventory.Pods.Unread(); err != nil && len(unread) > 0 {
 		err = fmt.Errorf("%w (this account may not list %s)", err, strings.Join(unread, ", "))
 	}
@@ -39,11 +41,11 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 }
 
 // Check lists the broken Services, Ingresses, Gateways and routes of a namespace; "" stands for all.
-func (c *Cluster) Check(namespace string) explain.Report {
+func (c *Cluster) Check(namespace string) check.Report {
 	if namespace == "" {
 		c.inventory.Pods.Load()
 	}
-	r := explain.Check(c.World, namespace)
+	r := check.Run(c.World, namespace)
 	r.NotChecked = append(r.NotChecked, c.unread(func(resource string) bool {
 		return inventory.IsGatewayResource(resource) && (namespace == "" || resource == "httproutes" && r.Routes == 0) ||
 			namespace == "" && slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource)
@@ -112,8 +114,11 @@ func (c *Cluster) differences(r explain.Result) (notes []string) {
 	return notes
 }
 
-// httpProxy names the variable by which a pod, or this machine if the pod is nil, sends a request to a proxy.
-func httpProxy(client *model.Pod, to *url.URL) string {
+// shell is the explain.Outside of a client, which knows only its environment.
+type shell struct{ explain.Unseen }
+
+// HTTPProxy names the variable by which a pod, or this machine if the pod is nil, sends a request to a proxy.
+func (shell) HTTPProxy(client *model.Pod, to *url.URL) string {
 	settings, where := httpproxy.FromEnvironment(), "this shell"
 	if client != nil {
 		settings = &httpproxy.Config{HTTPProxy: client.HTTPProxy, HTTPSProxy: client.HTTPProxy, NoProxy: client.NoProxy}

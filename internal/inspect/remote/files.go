@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
 	"minato/internal/source/kube"
 	"minato/internal/source/manifest"
@@ -91,7 +92,7 @@ func (f *Files) placeRoute(r *explain.Result) {
 	at := f.set.Position(g.Source.Kind, g.Source.Namespace, g.Source.Name, fmt.Sprintf("spec.rules[%d]", *g.Rule))
 	r.Notes = append(r.Notes, fmt.Sprintf("the rule of %s is at %s", g.Route, at))
 	for _, s := range g.Shares {
-		found := explain.Finding{Kind: g.Source.Kind, Name: g.Source.Name, Code: s.Invalid.OrZero().Code,
+		found := check.Finding{Kind: g.Source.Kind, Name: g.Source.Name, Code: s.Invalid.OrZero().Code,
 			Cause: s.Invalid.OrZero().Cause}
 		if what, why := f.elsewhere(found); why != "" {
 			r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", what, why))
@@ -107,10 +108,10 @@ func (f *Files) isScaledToZero(pod string) bool {
 
 // Check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is no finding if
 // something outside the files is likely to make it.
-func (f *Files) Check() explain.Report {
+func (f *Files) Check() check.Report {
 	r := f.cluster.Check("")
 	findings, unknownPorts := r.Findings, map[string]bool{}
-	r.Findings, r.Errors = []explain.Finding{}, append(f.set.Errors(), r.Errors...)
+	r.Findings, r.Errors = []check.Finding{}, append(f.set.Errors(), r.Errors...)
 	for s := range f.cluster.World.Snapshot.Services() {
 		if f.set.Position("Service", s.Name.Namespace, s.Name.Name, "") == "" {
 			r.Services--
@@ -161,7 +162,7 @@ func (f *Files) hasOnlyScaledToZero(s *model.Service) (some bool) {
 }
 
 // elsewhere returns what a finding misses, and why that may exist outside the files. why is empty for a mistake.
-func (f *Files) elsewhere(found explain.Finding) (what, why string) {
+func (f *Files) elsewhere(found check.Finding) (what, why string) {
 	if found.Kind == "Service" && (found.Field == "spec.selector" || strings.HasSuffix(found.Field, ".targetPort")) {
 		return fmt.Sprintf("the backends of Service %s/%s", found.Namespace, found.Name),
 			f.set.PodsElsewhere(found.Namespace, found.Name)

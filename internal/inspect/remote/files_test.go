@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
 )
 
 func document(apiVersion, kind, metadata, spec string) string {
@@ -25,11 +26,11 @@ func askFiles(t *testing.T, manifests string, q explain.Query) string {
 	}
 	var text strings.Builder
 	if q.To == "" {
-		_ = files.Check().WriteText(&text) // a Builder takes everything
+		_ = printer.Report(&text, files.Check()) // a Builder takes everything
 	} else if r, err := files.Explain(q); err != nil {
 		return err.Error()
 	} else {
-		_ = r.WriteText(&text)
+		_ = printer.Result(&text, r)
 	}
 	return text.String()
 }

@@ -82,13 +82,12 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 	if err != nil {
 		return nil, err
 	}
-	c.Namespace, c.World.Resolve, c.World.Warnings = namespace, resolve(ctx), i.Pods.Warnings
+	c.Namespace, c.World.Resolve, c.World.Outside = namespace, resolve(ctx), shell{}
 	if w := &c.World; isInstance(w.Snapshot) {
 		c.Own, w.LocalDNS, w.Front, w.Enforced = true, true, model.IngressService, false
 	} else if w.Proxy == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
 	}
-	c.World.Symptoms, c.World.HTTPProxy = i.Pods.Symptoms, httpProxy
 	c.World.OtherPolicies = kube.OtherPolicies(ctx, client)
 	return c, nil
 }
@@ -120,9 +119,8 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 		return nil, err
 	}
 	w := explain.World{Snapshot: s, Zone: zone, DNS: i.DNS, Pods: i.Pods, ServiceCIDRs: i.ServiceCIDRs, Classes: i.Classes,
-		Podless: i.Pods.Podless, Foreign: true, Enforced: true, Only: i.Only, IsPod: podAddrs(s),
-		NodesOutside: i.NodesOutside, Assumed: i.Assumed,
-		FlannelVXLAN: i.FlannelVXLAN, NodesUnread: slices.Contains(i.Unread, "nodes")}
+		Workloads: i.Pods, Foreign: true, Enforced: true, Only: i.Only, NodesOutside: i.NodesOutside,
+		Assumed: i.Assumed, FlannelVXLAN: i.FlannelVXLAN, NodesUnread: slices.Contains(i.Unread, "nodes")}
 	if proxy, err := kubeproxy.ParseConfig(i.KubeProxy); err == nil { // many clusters have no such file
 		w.Proxy, w.IPTables = &proxy.Proxy, proxy.Mode == "iptables"
 	}
@@ -164,28 +162,6 @@ func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) 
 		out.Unread = append(out.Unread, w.Text)
 	}
 	return out
-}
-
-// podAddrs recognizes the addresses of all pods that are endpoints. Some networks give pods addresses that are not in
-// the ranges of the Node objects.
-func podAddrs(s *model.Snapshot) func(netip.Addr) bool {
-	all := sync.OnceValue(func() map[netip.Addr]bool {
-		pods := map[netip.Addr]bool{}
-		for svc := range s.Services() {
-			for b := range svc.AllBackends() {
-				if b.Target != "" {
-					pods[b.Addr.Addr()] = true
-				}
-			}
-		}
-		for n := range s.Nodes() {
-			for _, a := range n.Addrs {
-				delete(pods, a)
-			}
-		}
-		return pods
-	})
-	return func(a netip.Addr) bool { return all()[a] }
 }
 
 // resolveTimeout limits the look-up of a name outside the cluster.

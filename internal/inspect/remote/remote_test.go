@@ -17,6 +17,8 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/question"
 	"minato/internal/source/kube"
 )
 
@@ -38,7 +40,7 @@ func cluster(t *testing.T) *fake.Clientset {
 
 // answer explains with a resolver that knows only shop.example.com.
 func answer(t *testing.T, client kube.API, q explain.Query) (explain.Result, error) {
-	c, err := Read(t.Context(), client, cmp.Or(q.Namespace, "default"), q.Namespaces()...)
+	c, err := Read(t.Context(), client, cmp.Or(q.Namespace, "default"), question.Namespaces(q)...)
 	if err != nil {
 		return explain.Result{}, err
 	}
@@ -76,7 +78,7 @@ func TestExplainsAClusterWithoutMinato(t *testing.T) {
 				t.Fatal(err)
 			}
 			var text bytes.Buffer
-			if err := r.WriteText(&text); err != nil {
+			if err := printer.Result(&text, r); err != nil {
 				t.Fatal(err)
 			}
 			for _, want := range c.want {

@@ -27,6 +27,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/question"
 	"minato/internal/source"
 	"minato/internal/source/gateway"
 	"minato/internal/source/kube"
@@ -81,7 +83,7 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 	flags.StringVar(&q.From, "from", "", "")
 	flags.StringVar(&q.Namespace, "n", "shop", "")
 	_ = flags.Parse(args[1:]) // it panics
-	c, err := Read(t.Context(), client, q.Namespace, q.Namespaces()...)
+	c, err := Read(t.Context(), client, q.Namespace, question.Namespaces(q)...)
 	if err != nil {
 		return fmt.Sprintf("error: %v\n", err)
 	}
@@ -92,14 +94,14 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 	var out bytes.Buffer
 	if q.To == "-A" || q.To == "--all" {
 		r := c.Check(map[string]string{"--all": q.Namespace}[q.To])
-		_ = r.WriteText(&out) // a buffer takes everything
+		_ = printer.Report(&out, r) // a buffer takes everything
 		return fmt.Sprintf("%sexit %d\n", &out, r.ExitCode())
 	}
 	r, err := c.Explain(q)
 	if err != nil {
 		return fmt.Sprintf("error: %v\n", err)
 	}
-	_ = r.WriteText(&out)
+	_ = printer.Result(&out, r)
 	return fmt.Sprintf("%sexit %d\n", &out, r.Verdict.ExitCode())
 }
 

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"minato/internal/inspect/dashboard"
-	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
 )
 
@@ -13,7 +13,7 @@ import (
 func (c control) page() http.Handler {
 	return dashboard.Handler(dashboard.Config{
 		Instance: c.Instance.Name, Source: c.Source, Board: c.Board, Own: c.Except, Explain: c.explanation,
-		Check: func(ctx context.Context) (explain.Report, error) { return c.report(ctx, "") },
+		Check: func(ctx context.Context) (check.Report, error) { return c.report(ctx, "") },
 		Pods: func(ctx context.Context) ([]model.Pod, error) {
 			api := c.Pods(ctx)
 			pods := api.In("")

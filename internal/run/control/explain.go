@@ -8,6 +8,9 @@ import (
 	"slices"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/explain/trace"
 	"minato/internal/inspect/report"
 	"minato/internal/model"
 	"minato/internal/source/kube"
@@ -24,12 +27,12 @@ func (c control) explain(ctx context.Context, to string, q controlsocket.Query, 
 	if q.Output != controlsocket.Text {
 		return r.Verdict.ExitCode(), controlsocket.Encode(w, q.Output, r)
 	}
-	return r.Verdict.ExitCode(), r.WriteText(w)
+	return r.Verdict.ExitCode(), printer.Result(w, r)
 }
 
 func (c control) explanation(ctx context.Context, q explain.Query) (explain.Result, error) {
 	pods := c.Pods(ctx)
-	r, err := explain.Explain(c.world(ctx, pods), q)
+	r, err := trace.Explain(c.world(ctx, pods), q)
 	c.applyFindings(&r)
 	return r, errors.Join(pods.Err(), err)
 }
@@ -43,13 +46,13 @@ func (c control) check(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if q.Output != controlsocket.Text {
 		return r.ExitCode(), controlsocket.Encode(w, q.Output, r)
 	}
-	return r.ExitCode(), r.WriteText(w)
+	return r.ExitCode(), printer.Report(w, r)
 }
 
-func (c control) report(ctx context.Context, namespace string) (explain.Report, error) {
+func (c control) report(ctx context.Context, namespace string) (check.Report, error) {
 	pods := c.Pods(ctx)
 	pods.Load()
-	r := explain.Check(c.world(ctx, pods), namespace)
+	r := check.Run(c.world(ctx, pods), namespace)
 	return r, pods.Err()
 }
 
@@ -63,50 +66,72 @@ func (c control) world(ctx context.Context, pods *kube.Pods) explain.World {
 	if node.View.Frozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()
 	}
-	w.Held = func(node string, f explain.Frontend, client netip.Addr) (explain.Held, error) {
-		n, err := c.Fleet.Named(node)
-		if err != nil {
-			return explain.Held{}, err
-		}
-		return n.Services.Held(f, client)
-	}
-	w.Listens = func(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
-		return c.Network.Listens(node, at, uint8(p))
-	}
-	w.Exit = func(to netip.Addr) netip.Addr {
-		a, err := c.Network.Exit(to)
-		if err != nil {
-			c.Log.Warn("explain shows the node's own address for connections to the outside", "error", err)
-		}
-		return a
-	}
-	w.Unannounced = func(node string, a netip.Addr) string {
-		n, err := c.Fleet.Named(node)
-		if err != nil { // a Node object that the user has made
-			return ""
-		}
-		return n.Services.Unannounced(a)
-	}
 	sessions := report.Explained(c.Board.Sessions())
 	for i, s := range sessions {
 		if s.State == explain.SessionUp && c.Fleet.Frozen(s.Node) { // the node may not have noticed its end
 			sessions[i].State = explain.SessionUnknown
 		}
 	}
-	w.Sessions = func([]string) []explain.Session { return sessions }
-	w.Symptoms = pods.Symptoms
-	w.Holder, w.Podless, w.Sockets = c.Network.Holder, pods.Podless, c.sockets(ctx)
+	w.Nodes, w.Workloads = nodeState{c, sessions, c.sockets(ctx)}, pods
 	if !settings.Host {
-		w.LAN, w.KeptOut = settings.HostAddrs(), c.keptOut
-		w.Refuses, w.Gateway = c.Network.Refuses, c.Network.Gateway
+		w.LAN, w.Outside = settings.HostAddrs(), thisMachine{c: c}
 	}
 	return w
 }
 
-// keptOut reports whether this machine's filter drops what a client sends to an address, see nodes.Config.LANAccess.
-func (c control) keptOut(client, to netip.Addr) bool {
-	behind := func(a netip.Addr) bool { return model.Within(c.Settings.NodeCIDRs(), a) }
-	if c.Settings.LANAccess || !behind(to) || behind(client) {
+// nodeState is the explain.Nodes of an instance.
+type nodeState struct {
+	c        control
+	sessions []explain.Session
+	sockets  func(*model.Pod) ([]model.Socket, error)
+}
+
+func (n nodeState) Sockets(p *model.Pod) ([]model.Socket, error) { return n.sockets(p) }
+func (nodeState) SeesSockets() (ofNodes, ofPods bool)            { return true, true }
+func (n nodeState) Holder(a netip.Addr) (string, error)          { return n.c.Network.Holder(a), nil }
+func (n nodeState) Sessions([]string) []explain.Session          { return n.sessions }
+
+func (n nodeState) Held(node string, f explain.Frontend, client netip.Addr) (explain.Held, error) {
+	one, err := n.c.Fleet.Named(node)
+	if err != nil {
+		return explain.Held{}, err
+	}
+	return one.Services.Held(f, client)
+}
+
+func (n nodeState) Listens(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
+	return n.c.Network.Listens(node, at, uint8(p))
+}
+
+func (n nodeState) Unannounced(node string, a netip.Addr) string {
+	one, err := n.c.Fleet.Named(node)
+	if err != nil { // a Node object that the user has made
+		return ""
+	}
+	return one.Services.Unannounced(a)
+}
+
+func (n nodeState) Exit(to netip.Addr) netip.Addr {
+	a, err := n.c.Network.Exit(to)
+	if err != nil {
+		n.c.Log.Warn("explain shows the node's own address for connections to the outside", "error", err)
+	}
+	return a
+}
+
+// thisMachine is the explain.Outside of an instance whose nodes are behind the host.
+type thisMachine struct {
+	explain.Unseen
+	c control
+}
+
+func (m thisMachine) Refuses(a netip.Addr) (bool, error) { return m.c.Network.Refuses(a), nil }
+func (m thisMachine) Gateway(to netip.Addr) netip.Addr   { return m.c.Network.Gateway(to) }
+
+// KeptOut reports whether this machine's filter drops what a client sends to an address, see nodes.Config.LANAccess.
+func (m thisMachine) KeptOut(client, to netip.Addr) bool {
+	behind := func(a netip.Addr) bool { return model.Within(m.c.Settings.NodeCIDRs(), a) }
+	if m.c.Settings.LANAccess || !behind(to) || behind(client) {
 		return false
 	}
 	own, err := netns.OwnAddrs()

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/inspect/attempt"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/printer"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/netns"
 )
@@ -44,13 +45,13 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 	if q.Output != controlsocket.Text {
 		return r.Verdict.ExitCode(), errors.Join(err, controlsocket.Encode(w, q.Output, r))
 	}
-	return r.Verdict.ExitCode(), errors.Join(err, r.WriteText(w))
+	return r.Verdict.ExitCode(), errors.Join(err, printer.Result(w, r))
 }
 
 // anyPod returns an ordinary running pod of the origin's namespace, if possible one that is not a backend.
 func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 	best := -1
-	for _, p := range c.Pods(ctx).In(r.From.PodNamespace()) {
+	for _, p := range c.Pods(ctx).In(r.From.Namespace) {
 		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.Frozen(p.Node) {
 			continue
 		}
@@ -73,7 +74,7 @@ func (c control) prober(ctx context.Context, from explain.Origin) (attempt.Direc
 	d := attempt.Direct{From: "this machine", Dial: netns.NS{}.DialContext, Tables: c.socketTables}
 	switch {
 	case from.Assumed:
-		return d, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.PodNamespace())
+		return d, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)
 	case strings.Contains(from.Name, "/"):
 		network, err := c.podNetwork(ctx, from.Name)
 		if err != nil {

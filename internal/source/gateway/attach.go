@@ -50,7 +50,7 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 			continue
 		}
 		var taking []admission
-		taking, refusals[i] = j.attach(ref, of)
+		taking, refusals[i] = j.attach(p, of)
 		for _, l := range taking {
 			p.Attachments = append(p.Attachments, model.Attachment{Listener: l.ref, Hostnames: j.hostnamesAt(l)})
 			if j.Ref.Kind == model.KindTCPRoute || j.Ref.Kind == model.KindUDPRoute {
@@ -111,10 +111,11 @@ func (j *join) parentOf(ref model.ParentRef) *parent {
 }
 
 // attach returns the listeners of a parent that take the route, or the reason why none does.
-func (j *join) attach(ref model.ParentRef, of *parent) (taking []admission, refusal *problem) {
+func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, refusal *problem) {
+	ref, excluded := p.Ref, false
 	var selected, allowing []admission
 	var reasons []string
-	suits := func(l admission) bool { return slices.Contains(kindsOf(l.protocol), j.Ref.Kind) }
+	suits := func(l admission) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
 	for _, l := range of.listeners {
 		if ref.Section != "" && ref.Section != l.ref.Name || ref.Port != 0 && ref.Port != l.port {
 			continue
@@ -122,10 +123,11 @@ func (j *join) attach(ref model.ParentRef, of *parent) (taking []admission, refu
 		switch selected = append(selected, l); {
 		case !suits(l):
 			reasons = append(reasons, fmt.Sprintf("listener %s has the protocol %s, which takes %s", l.ref.Name, l.protocol,
-				plurals(kindsOf(l.protocol))))
+				plurals(l.protocol.RouteKinds())))
 		case !slices.Contains(l.kinds, j.Ref.Kind):
 			reasons = append(reasons, fmt.Sprintf("listener %s takes no %ss", l.ref.Name, j.Ref.Kind))
 		case !j.admits(l.namespaces, j.Ref.Namespace):
+			excluded = true
 			reasons = append(reasons, fmt.Sprintf("listener %s takes routes %s", l.ref.Name, l.namespaces))
 		case len(j.route.hostnames) > 0 && len(j.hostnamesAt(l)) == 0:
 			allowing = append(allowing, l)
@@ -140,6 +142,7 @@ func (j *join) attach(ref model.ParentRef, of *parent) (taking []admission, refu
 		return nil, problemf(v1.RouteReasonNoMatchingListenerHostname, "no hostname of the route fits %s",
 			describe(allowing, func(l admission) string { return l.hostname }))
 	case slices.ContainsFunc(selected, suits):
+		p.NamespaceRefused = excluded
 		return nil, problemf(v1.RouteReasonNotAllowedByListeners, "%s; see allowedRoutes of %s",
 			strings.Join(reasons, "; "), ref.ObjectRef)
 	case len(selected) > 0: // allowedRoutes cannot help

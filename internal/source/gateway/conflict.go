@@ -41,7 +41,7 @@ func findConflicts(all []*listeners) {
 	for _, ls := range all {
 		var candidates []*listener
 		for _, l := range ls.all {
-			if kindsOf(l.Protocol) == nil {
+			if l.Protocol.RouteKinds() == nil {
 				continue
 			}
 			l.conflict = cmp.Or(conflict(l, c.sockets[l.socket()]), conflict(l, c.hosts[hostKey{l.socket(), l.Hostname}]))

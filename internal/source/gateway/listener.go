@@ -54,23 +54,12 @@ func (j *join) listenersOf(owner *vertex, api []v1.Listener) *listeners {
 	return ls
 }
 
-// kindsOf returns the kinds of routes that a protocol can take.
-func kindsOf(p model.ListenerProtocol) []string {
-	switch p {
-	case model.ListenHTTP, model.ListenHTTPS:
-		return []string{model.KindHTTPRoute, model.KindGRPCRoute}
-	case model.ListenTLS, model.ListenTCP, model.ListenUDP:
-		return []string{string(p) + "Route"}
-	}
-	return nil
-}
-
 func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 	l.namespaces = namespaces{from: v1.NamespacesFromSame, own: l.Ref.Owner.Namespace}
 	if n := api.Namespaces; n != nil {
 		l.namespaces.from, l.namespaces.selector = ptr.Deref(n.From, v1.NamespacesFromSame), n.Selector
 	}
-	possible := kindsOf(l.Protocol)
+	possible := l.Protocol.RouteKinds()
 	if possible == nil {
 		l.refusal = problemf(v1.ListenerReasonUnsupportedProtocol,
 			"protocol %s is not supported; choose HTTP, HTTPS, TLS, TCP or UDP", l.Protocol)

@@ -21,7 +21,7 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 		if p.Proxied {
 			p.Target = j.target(p)
 		} else {
-			p.Shares = j.shares(l.Ref)
+			p.Route, p.Shares = j.shares(l.Ref)
 		}
 		g.Ports = append(g.Ports, p)
 	}
@@ -71,8 +71,8 @@ func (j *join) target(p model.GatewayPort) uint16 {
 	return 0
 }
 
-// shares returns the backends of the oldest route of a TCP or UDP listener.
-func (j *join) shares(l model.ListenerRef) (all []model.Share) {
+// shares returns the oldest route of a TCP or UDP listener, and its backends.
+func (j *join) shares(l model.ListenerRef) (route model.ObjectRef, all []model.Share) {
 	for _, v := range j.all(model.ObjectRef{Kind: streamsOf, ObjectName: j.Ref.ObjectName}) {
 		r := j.out.Route(v.Ref)
 		if !slices.Contains(r.Listeners(), l) {
@@ -86,7 +86,7 @@ func (j *join) shares(l model.ListenerRef) (all []model.Share) {
 				all = append(all, model.Share{Service: b.Service, Port: b.Port, Weight: b.Weight})
 			}
 		}
-		break
+		return r.Ref, all
 	}
-	return all
+	return route, nil
 }

@@ -56,7 +56,7 @@ func (p *prober) temporaryPod(argv []string) *corev1.Pod {
 	c.Resources = corev1.ResourceRequirements{Limits: small,
 		Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}}}
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: c.Name, Namespace: cmp.Or(p.from.PodNamespace(), p.Namespace, "default"),
+		ObjectMeta: metav1.ObjectMeta{Name: c.Name, Namespace: cmp.Or(p.from.Namespace, p.Namespace, "default"),
 			// With a sidecar, the pod would never end.
 			Labels:      map[string]string{"minato.io/probe": "true", "sidecar.istio.io/inject": "false"},
 			Annotations: map[string]string{"linkerd.io/inject": "disabled"}},

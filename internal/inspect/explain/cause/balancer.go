@@ -1,0 +1,215 @@
+package cause
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/loadbalancer/ipam"
+	"minato/internal/model"
+)
+
+// Balancers says why a load balancer has no address, or why clients do not get to it.
+type Balancers struct{ *Cluster }
+
+// Balancers returns the causes for load balancers.
+func (c *Cluster) Balancers() Balancers { return Balancers{c} }
+
+// Pending says why a Service of type LoadBalancer has no address.
+func (lb Balancers) Pending(s *model.Service) (why string, advice []string) {
+	if lb.Foreign {
+		if reports := lb.Workloads.Warnings("Service", s.Name); len(reports) > 0 {
+			return reports[0], reports[1:]
+		}
+	}
+	if problem := lb.allocationProblems()[s.Name]; problem != "" {
+		return problem, nil
+	}
+	switch l := lb.Snapshot.LoadBalancing; {
+	case s.LoadBalancer.Class != "" && !l.Serves(s):
+		return fmt.Sprintf("no controller of loadBalancerClass %q has given it one", s.LoadBalancer.Class),
+			[]string{"run that controller, or create the Service again without the class"}
+	case l != nil && len(l.Pools) > 0:
+		return "a pool has a free address, but no controller has assigned it",
+			[]string{"check that the load balancer's controller runs, and watches the namespace of the pools"}
+	}
+	return "no load balancer has given it one, and Kubernetes has none of its own",
+		[]string{"install a load balancer and give it a pool of addresses (minato or MetalLB), or use the NodePort"}
+}
+
+// allocationProblems says why Services get no address from the pools.
+func (lb Balancers) allocationProblems() map[model.ServiceName]string {
+	if lb.problems == nil {
+		lb.problems = map[model.ServiceName]string{}
+		if p := ipam.Allocate(lb.Snapshot, nil); p != nil {
+			for _, d := range p.Decisions {
+				lb.problems[d.Service] = d.Problem
+			}
+		}
+	}
+	return lb.problems
+}
+
+// ByOthers reports whether an address is left to a program whose choice of a node cannot be computed.
+func ByOthers(a *announce.Announcement) bool {
+	return a.Why == announce.NoPool || a.Why == announce.Elsewhere ||
+		a.Why == announce.Foreign
+}
+
+// Unreachable says why machines on the LAN do not get to a node for an address; empty if they do. It is not certain if
+// a route could help.
+func (lb Balancers) Unreachable(s *model.Service, a *announce.Announcement) (why string, advice []string,
+	certain bool) {
+	text, stranded := ipam.Outside(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
+	cause, cure, _ := strings.Cut(text, "; ")
+	switch {
+	case stranded:
+		return cause, []string{cure}, true
+	case a.Node == "":
+		return lb.unannounced(s, a)
+	}
+	if cause, cure, _ := strings.Cut(lb.Nodes.Unannounced(a.Node, a.Addr), "; "); cause != "" {
+		return cause, []string{cure}, true
+	}
+	if text != "" {
+		return cause, []string{cure}, false
+	}
+	if lb.Foreign && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeNamed(a.Node).NoLoadBalancers {
+		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.Excluded, a.Addr),
+			[]string{"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"}, false
+	}
+	if own := lb.Snapshot.NodeNamed(a.Node).Addr(false); lb.Foreign && !lb.Planned && own.IsValid() && a.Addr.Is4() &&
+		!netip.PrefixFrom(own, usualLAN).Contains(a.Addr) {
+		return fmt.Sprintf("%s may be outside the network of %s, which has the address %s", a.Addr, a.Node, own),
+			[]string{fmt.Sprintf("give pool %q addresses of the nodes' network, or route them to a node", a.Pool)}, false
+	}
+	return "", nil, false
+}
+
+// usualLAN is the length of most prefixes of IPv4. The API does not have those of the nodes.
+const usualLAN = 24
+
+func (lb Balancers) unannounced(s *model.Service, a *announce.Announcement) (why string, advice []string,
+	certain bool) {
+	var reasons []string
+	for _, node := range a.LeftOut() {
+		reasons = append(reasons, node.String())
+	}
+	l := lb.Snapshot.LoadBalancing
+	switch pool := l.Pool(a.Addr); {
+	case a.Why == announce.Unadvertised && pool.OnlyRouted():
+		advice = append(advice, "let the serviceSelectors of a BGPAdvertisement of the pool select the Service")
+	case a.Why == announce.Unadvertised && len(pool.Advertisements) == 0 && len(l.Peers)+len(l.BGPNotes()) > 0:
+		advice = append([]string{fmt.Sprintf("pool %s needs a valid BGPAdvertisement in its namespace, or an "+
+			"L2Advertisement for clients on the LAN", a.Pool)}, orBGPNotes(l)...)
+	case a.Why == announce.Unadvertised:
+		advice = append(advice, fmt.Sprintf("create an L2Advertisement with `ipAddressPools: [%s]` in the namespace of "+
+			"the pool", a.Pool))
+	case s.ExternalTrafficPolicy == model.Local:
+		advice = append(advice, "set externalTrafficPolicy: Cluster, so that every ready node can announce it")
+	}
+	if !lb.Foreign || lb.Snapshot.AgentsKnown() {
+		advice = append(advice,
+			"`minato show announcements` shows which node announces each address, and why the others do not")
+	}
+	return fmt.Sprintf("%s: %s", lb.NobodyAnnounces(a),
+		cmp.Or(strings.Join(reasons[:min(len(reasons), explain.MaxAddrs)], "; "), a.Why.String())), advice, true
+}
+
+// NobodyAnnounces begins the reason why an address is not announced, in the words that fit its pool.
+func (lb Balancers) NobodyAnnounces(a *announce.Announcement) string {
+	if pool := lb.Snapshot.LoadBalancing.Pool(a.Addr); pool != nil && pool.OnlyRouted() {
+		return fmt.Sprintf("no node advertises %s by BGP", a.Addr)
+	}
+	return fmt.Sprintf("nobody announces %s on the LAN", a.Addr)
+}
+
+// Routing joins the plan of an address with the sessions. It returns nil unless the address is advertised by BGP.
+func (lb Balancers) Routing(a *announce.Announcement) *explain.Routing {
+	if a == nil || !a.Routed() {
+		return nil
+	}
+	entries, leftOut := a.Entries()
+	r := &explain.Routing{Entries: []explain.Entry{}}
+	for _, l := range leftOut {
+		r.NotBy = append(r.NotBy, explain.NotEntry{Node: l.Node, Reason: l.Reason.String()})
+	}
+	known := lb.sessionsOf(entries)
+	for _, e := range entries {
+		entry := explain.Entry{Node: e.Node, Draining: e.Draining}
+		for _, p := range lb.Snapshot.LoadBalancing.Peers {
+			if slices.Contains(e.Peers, p.Name) {
+				s := known[[2]string{e.Node, p.Name}]
+				entry.Sessions = append(entry.Sessions, explain.Session{Node: e.Node, Peer: p.Name, Address: p.Session.Remote(),
+					State: cmp.Or(s.State, explain.SessionUnknown), Reason: s.Reason})
+			}
+		}
+		r.Entries = append(r.Entries, entry)
+	}
+	return r
+}
+
+// sessionsOf returns the known sessions by node and peer.
+func (lb Balancers) sessionsOf(entries []announce.Entry) map[[2]string]explain.Session {
+	var nodes []string
+	for _, e := range entries {
+		nodes = append(nodes, e.Node)
+	}
+	known := map[[2]string]explain.Session{}
+	for _, s := range lb.Nodes.Sessions(nodes) {
+		known[[2]string{s.Node, s.Peer}] = s
+	}
+	return known
+}
+
+// Unadvertised says why no router has a route for an address. why is empty if one may have it.
+func (lb Balancers) Unadvertised(s *model.Service, a netip.Addr, r *explain.Routing) (why string, advice []string) {
+	l := lb.Snapshot.LoadBalancing
+	switch {
+	case len(r.Usable()) > 0, l.Elsewhere != "", lb.NodesUnread:
+		return "", nil
+	case len(r.Entries) > 0:
+		first := r.Entries[0].Sessions[0]
+		return fmt.Sprintf("no router gets a route for %s, because all BGP sessions for it are down; %s with %s", a,
+				first.Node, strings.TrimSuffix(first.Peer+": "+first.Reason, ": ")),
+			[]string{"compare the BGPPeer with the router's configuration; `minato status` shows all sessions"}
+	case len(l.Peers) == 0:
+		return fmt.Sprintf("no node advertises %s by BGP, because there is no valid BGPPeer", a),
+			orBGPNotes(l, "create a BGPPeer for the router, in the namespace of the pool")
+	}
+	var reasons []string
+	for _, n := range r.NotBy[:min(len(r.NotBy), explain.MaxAddrs)] {
+		reasons = append(reasons, n.Node+": "+n.Reason)
+	}
+	advice = []string{"check the nodeSelectors of the BGPAdvertisement and the BGPPeers, and the advertisement's peers"}
+	if !slices.ContainsFunc(l.Peers, func(p model.BGPPeer) bool { return p.Session.Carries(a.Is6()) }) {
+		advice = []string{"add a BGPPeer with an address of this IP family, or set dualStackAddressFamily in one"}
+	}
+	advice = append(advice, orBGPNotes(l)...)
+	if s.ExternalTrafficPolicy == model.Local {
+		advice = append(advice, "set externalTrafficPolicy: Cluster, so that nodes without an endpoint advertise it too")
+	}
+	return fmt.Sprintf("no node advertises %s by BGP: %s", a, cmp.Or(strings.Join(reasons, "; "), "there is no node")),
+		advice
+}
+
+// orBGPNotes returns what is wrong with the first few objects for BGP, or else other advice.
+func orBGPNotes(l *model.LoadBalancing, other ...string) []string {
+	if notes := l.BGPNotes(); len(notes) > 0 {
+		return notes[:min(len(notes), explain.MaxAddrs)]
+	}
+	return other
+}
+
+// ReachesLAN reports whether a node announces an address that also has routes, and machines on the LAN ask for it.
+func (lb Balancers) ReachesLAN(s *model.Service, a *announce.Announcement) bool {
+	if networks := lb.Snapshot.LoadBalancing.Networks; a.Node == "" || networks != nil && !model.Within(networks, a.Addr) {
+		return false
+	}
+	why, _, _ := lb.Unreachable(s, a)
+	return why == ""
+}

@@ -1,0 +1,331 @@
+package cause
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"minato/internal/dns"
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/text/plural"
+)
+
+// diagnosis finds out why a Service has no endpoint for a connection, and what to change.
+type diagnosis struct {
+	*Cluster
+	s         *model.Service
+	f         *model.Frontend // the advice is about the port of this frontend; nil: about all ports
+	endpoints Endpoints       // of s
+	r         *explain.Result // gets the advice
+}
+
+// Diagnose advises what to change if a Service has no backend for the port of f, or for any port if f is nil.
+func (c *Cluster) Diagnose(s *model.Service, f *model.Frontend, e Endpoints, r *explain.Result) {
+	diagnosis{c, s, f, e, r}.run()
+}
+
+func (d diagnosis) run() {
+	if d.s.GatewayUID != "" { // minato writes its endpoints
+		d.r.Advise("`kubectl -n %s describe gateways` says whether the Gateway has a route and a ready proxy",
+			d.s.Name.Namespace)
+		return
+	}
+	all := slices.Collect(d.s.AllBackends())
+	matching := slices.Clone(all)
+	for _, c := range mismatches(d.f) {
+		rest := slices.DeleteFunc(slices.Clone(matching), c.differs)
+		if len(matching) > 0 && len(rest) == 0 {
+			d.mismatched(c.advice, matching)
+			return
+		}
+		matching = rest
+	}
+	switch {
+	case len(matching) > 0 && d.s.Selector == "":
+		d.r.Advise("its endpoints are not ready; change `conditions` in EndpointSlice %s", d.endpoints[matching[0]])
+	case len(matching) > 0:
+		d.troubles(d.Selected(d.s))
+		d.r.Advise("its pods are not ready; `kubectl -n %s describe pods -l %s` says why", d.s.Name.Namespace, d.s.Selector)
+	case d.s.Selector == "":
+		d.withoutSelector()
+	default:
+		d.selector()
+	}
+}
+
+// mismatch is a way in which an endpoint can fail to match a port of its Service.
+type mismatch struct {
+	differs func(*model.Backend) bool
+	advice  func(b *model.Backend, slice string) string
+}
+
+// mismatches are in the order in which users should fix them. Without a frontend there is no port to compare.
+func mismatches(f *model.Frontend) []mismatch {
+	if f == nil {
+		return nil
+	}
+	return []mismatch{
+		{func(b *model.Backend) bool { return b.Addr.Port() == 0 }, func(_ *model.Backend, slice string) string {
+			return fmt.Sprintf("EndpointSlice %s has no ports, so connections to it have no target: add `ports: [{name: "+
+				"%q, protocol: %s, port: NUMBER}]`", slice, f.PortName, strings.ToUpper(f.Protocol.String()))
+		}},
+		{func(b *model.Backend) bool { return b.PortName != f.PortName }, func(b *model.Backend, slice string) string {
+			return fmt.Sprintf("the port of EndpointSlice %s is named %q, and that of the Service %q: the names must be "+
+				"the same", slice, b.PortName, f.PortName)
+		}},
+		{func(b *model.Backend) bool { return b.Protocol != f.Protocol }, func(b *model.Backend, slice string) string {
+			return fmt.Sprintf("port %q of EndpointSlice %s is for %s, and that of the Service for %s: the protocols must "+
+				"be the same", b.PortName, slice, strings.ToUpper(b.Protocol.String()), strings.ToUpper(f.Protocol.String()))
+		}},
+		{func(b *model.Backend) bool { return f.Addr.IsValid() && b.Addr.Addr().Is6() != f.Addr.Addr().Is6() },
+			func(*model.Backend, string) string {
+				return "its endpoints have another IP family, and nothing translates between the two; create an EndpointSlice " +
+					"with addressType " + explain.FamilyOf(f.Addr.Addr())
+			}},
+	}
+}
+
+// mismatched says what to change in each slice, or in the pods if the Service has a selector.
+func (d diagnosis) mismatched(advice func(*model.Backend, string) string, all []*model.Backend) {
+	if d.s.Selector != "" && d.f.Addr.IsValid() && !slices.ContainsFunc(all,
+		func(b *model.Backend) bool { return b.Addr.Addr().Is6() == d.f.Addr.Addr().Is6() }) {
+		d.r.Advise("%s", advice(all[0], d.endpoints[all[0]]))
+		return
+	}
+	if d.s.Selector != "" {
+		if !d.targetPort() {
+			d.r.Advise("its endpoints have ports named %s, and none for port %q: its targetPort must be one that "+
+				"containers of the pods have", portNames(d.s), d.r.Port)
+		}
+		return
+	}
+	told := map[string]bool{}
+	for _, b := range all {
+		if slice := d.endpoints[b]; !told[slice] && len(told) < explain.MaxAdvice {
+			told[slice] = true
+			d.r.Advise("%s", advice(b, slice))
+		}
+	}
+}
+
+// maxCompared limits the search for similar labels, which would cost `explain --all` all pods for each broken Service.
+const maxCompared = 100_000
+
+// withoutSelector says why a Service without a selector has no endpoints. If the Service has no EndpointSlice, it looks
+// for slices that were probably meant for it.
+func (d diagnosis) withoutSelector() {
+	if len(d.s.Slices) > 0 || len(d.s.Findings) > 0 {
+		d.r.Advise("correct its EndpointSlices; the notes say what is wrong with them")
+		return
+	}
+	if d.Pods != nil {
+		labels := d.Pods.Slices(d.s.Name.Namespace)
+		for _, name := range slices.Sorted(maps.Keys(labels)) {
+			label := labels[name]
+			exists := d.Snapshot.Service(model.ServiceName{Namespace: d.s.Name.Namespace, Name: label}) != nil
+			similar := strings.HasPrefix(name, d.s.Name.Name+"-") || name == d.s.Name.Name || label != "" &&
+				dns.Similar(label, d.s.Name.Name)
+			switch {
+			case exists || !similar || len(d.r.Advice) >= explain.MaxAdvice:
+			case label == "":
+				d.r.Advise("EndpointSlice %s has no label kubernetes.io/service-name: if it is meant for this Service, add "+
+					"`kubernetes.io/service-name: %s`", name, d.s.Name.Name)
+			default:
+				d.r.Advise("the label kubernetes.io/service-name of EndpointSlice %s is %q: if it is meant for this "+
+					"Service, change it to %q", name, label, d.s.Name.Name)
+			}
+		}
+	}
+	if len(d.r.Advice) == 0 {
+		d.r.Advise("it has no selector, so nothing creates endpoints for it; create an EndpointSlice with the label "+
+			"kubernetes.io/service-name: %s", d.s.Name.Name)
+		d.r.Advise("if it is meant for pods, add a selector with their labels")
+	}
+}
+
+func portNames(s *model.Service) string {
+	names := map[string]bool{}
+	for b := range s.AllBackends() {
+		names[fmt.Sprintf("%q", b.PortName)] = true
+	}
+	return strings.Join(slices.Sorted(maps.Keys(names)), ", ")
+}
+
+// selector says why the selector of a Service gives no endpoints.
+func (d diagnosis) selector() {
+	var here []model.Pod
+	known := false
+	if d.Pods != nil {
+		here, known = d.Pods.Selected(d.s.Name.Namespace, d.s.Selector)
+	}
+	if !known {
+		d.r.Advise("no pod matches its selector: compare `kubectl -n %s get pods --show-labels` with %s", d.s.Name.Namespace,
+			d.s.Selector)
+		return
+	}
+	if len(here) > 0 {
+		d.notYet(here)
+		return
+	}
+	if d.podless() {
+		return
+	}
+	if pods := d.Pods.Match(d.s.Selector); len(pods) > 0 {
+		d.r.Advise("selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service selects "+
+			"only pods of its own namespace",
+			d.s.Selector, d.s.Name.Namespace, plural.Of(len(pods), "pod"), pods[0].Namespace)
+		return
+	}
+	if d.compared > maxCompared {
+		d.r.Advise("selector %s matches no pod", d.s.Selector)
+		return
+	}
+	pods := d.Pods.In(d.s.Name.Namespace)
+	d.compared += len(pods)
+	near := nearMisses(d.s.Selector, pods)
+	if len(near) == 0 {
+		d.r.Advise("selector %s matches no pod, and none is similar: `kubectl -n %s get pods --show-labels` lists them",
+			d.s.Selector, d.s.Name.Namespace)
+		return
+	}
+	d.r.Advise("selector %s matches no pod; %s: change the selector, or the labels", d.s.Selector,
+		strings.Join(near, ", "))
+}
+
+// podless names a workload whose pods would match the selector, if it had any. It returns false if there is none.
+func (d diagnosis) podless() bool {
+	for _, p := range d.Workloads.Podless(d.s.Name.Namespace) {
+		if p.Matches(d.s.Selector) {
+			d.r.Advise("selector %s is for %s, which has no pod: %s", d.s.Selector, p.Owner, p.Trouble)
+			return true
+		}
+	}
+	return false
+}
+
+// notYet explains why there is no endpoint although pods match the selector.
+func (d diagnosis) notYet(pods []model.Pod) {
+	phases := map[string]int{}
+	for _, p := range pods {
+		phases[p.Phase]++
+	}
+	if phases["Running"] > 0 && d.f != nil && d.targetPort() {
+		return
+	}
+	d.troubles(pods)
+	var parts []string
+	for _, phase := range slices.Sorted(maps.Keys(phases)) {
+		parts = append(parts, fmt.Sprintf("%d %s", phases[phase], phase))
+	}
+	d.r.Advise("selector %s matches %s (%s), of which none is an endpoint: `kubectl -n %s describe pods -l %s` says why",
+		d.s.Selector, plural.Of(len(pods), "pod"), strings.Join(parts, ", "), d.s.Name.Namespace, d.s.Selector)
+}
+
+// troubles passes on why pods are not ready, once for each reason.
+func (d diagnosis) troubles(pods []model.Pod) {
+	seen := map[string]bool{"": true}
+	for _, p := range pods {
+		if !seen[p.Trouble] && len(seen) <= explain.MaxAdvice {
+			seen[p.Trouble] = true
+			d.r.Advise("pod %s is not ready: %s", p.Name, p.Trouble)
+			if !d.Brief && len(seen) == 2 {
+				d.r.Advice = append(d.r.Advice, d.Workloads.Symptoms(&p)...)
+			}
+		}
+	}
+}
+
+// nearMisses counts the pods that match all requirements of a selector except one, grouped by their label for that one.
+func nearMisses(selector string, pods []model.Pod) []string {
+	requirements := strings.Split(selector, ",")
+	counts := map[string]int{}
+	for _, p := range pods {
+		if has := instead(requirements, p.Labels); has != "" {
+			counts[has]++
+		}
+	}
+	kinds := slices.SortedFunc(maps.Keys(counts),
+		func(a, b string) int { return cmp.Or(counts[b]-counts[a], strings.Compare(a, b)) })
+	var near []string
+	for _, k := range kinds[:min(len(kinds), 3)] {
+		verb := "have"
+		if counts[k] == 1 {
+			verb = "has"
+		}
+		near = append(near, fmt.Sprintf("%s %s %s", plural.Of(counts[k], "pod"), verb, k))
+	}
+	return near
+}
+
+// instead returns the label that a pod has in place of the one requirement that it does not meet. The result is empty
+// if the pod fails more than one requirement, or has no similar label.
+func instead(requirements []string, labels map[string]string) string {
+	missed := ""
+	for _, r := range requirements {
+		k, v, _ := strings.Cut(r, "=")
+		switch have, ok := labels[k]; {
+		case ok && have == v:
+		case missed != "":
+			return ""
+		default:
+			missed = r
+		}
+	}
+	k, v, _ := strings.Cut(missed, "=")
+	if have, ok := labels[k]; ok && (len(requirements) > 1 || dns.Similar(have, v)) {
+		return k + "=" + have
+	}
+	for _, other := range slices.Sorted(maps.Keys(labels)) {
+		if labels[other] == v || dns.Similar(other, k) && dns.Similar(labels[other], v) {
+			return other + "=" + labels[other]
+		}
+	}
+	if len(requirements) > 1 {
+		return "no label " + k
+	}
+	return ""
+}
+
+// targetPort says that no container of the pods has a port with the name in targetPort. It returns false if one
+// has, or if the containers are not known.
+func (d diagnosis) targetPort() bool {
+	p := portOf(d.s, d.f)
+	if len(d.Selected(d.s)) == 0 || p == nil || p.TargetPort == "" || explain.Number(p.TargetPort) != 0 {
+		return false
+	}
+	ports := d.containerPorts()
+	if slices.ContainsFunc(ports, func(c model.Port) bool { return c.Name == p.TargetPort && c.Protocol == p.Protocol }) {
+		return false
+	}
+	d.r.Advise("targetPort %q is the name of no %s port of its pods' containers: they have %s", p.TargetPort,
+		strings.ToUpper(p.Protocol.String()), explain.ContainerPortList(ports))
+	return true
+}
+
+func portOf(s *model.Service, f *model.Frontend) *model.Port {
+	if f == nil {
+		return nil
+	}
+	for i := range s.Ports {
+		if p := &s.Ports[i]; p.Name == f.PortName && p.Protocol == f.Protocol {
+			return p
+		}
+	}
+	return nil
+}
+
+// containerPorts returns the distinct ports that the containers of a Service's pods declare.
+func (d diagnosis) containerPorts() []model.Port {
+	var all []model.Port
+	for _, p := range d.Selected(d.s) {
+		for _, c := range p.Ports {
+			if !slices.Contains(all, c) {
+				all = append(all, c)
+			}
+		}
+	}
+	return all
+}

@@ -1,0 +1,239 @@
+package cause
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"minato/internal/dns"
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/route"
+)
+
+// Gateways finds the Gateways that a destination may mean.
+type Gateways struct {
+	*Cluster
+	All *model.GatewayAPI
+}
+
+// Gateways returns the search for Gateways.
+func (c *Cluster) Gateways() Gateways { return Gateways{c, &c.Snapshot.GatewayAPI} }
+
+// Own reports whether minato serves a Gateway, so that the calculation is that of its proxies.
+func (a Gateways) Own(g *model.Gateway) bool { return g.Controller == model.GatewayController }
+
+// Reported returns the status that a controller has written, as far as it is worth quoting; never nil.
+func (a Gateways) Reported(o model.ObjectRef) *model.Reported {
+	if r, _ := a.All.Reported.Get(o); r != nil && !a.Planned {
+		return r
+	}
+	return &model.Reported{}
+}
+
+// Addresses returns the addresses and host names of a Gateway.
+func (a Gateways) Addresses(g *model.Gateway) []string {
+	all := slices.Clone(a.Reported(g.Ref).Addresses)
+	if s := a.Snapshot.Service(model.FrontOf(g.Ref.ObjectName)); s != nil && len(all) == 0 {
+		for _, addr := range s.LoadBalancerAddrs {
+			all = append(all, addr.String())
+		}
+	}
+	return all
+}
+
+// GatewayAddresses returns the addresses and host names of a Gateway in a running cluster.
+func GatewayAddresses(s *model.Snapshot, g *model.Gateway) []string {
+	return New(explain.World{Snapshot: s}).Gateways().Addresses(g)
+}
+
+// fronts reports whether a Service leads to the proxies of a Gateway.
+func (a Gateways) fronts(s *model.Service, g *model.Gateway) bool {
+	if s.Name == model.FrontOf(g.Ref.ObjectName) || a.Own(g) {
+		return s.Name == model.FrontOf(g.Ref.ObjectName)
+	}
+	return slices.ContainsFunc(a.Reported(g.Ref).Addresses, func(text string) bool {
+		addr, _ := netip.ParseAddr(text)
+		return slices.Contains(s.LoadBalancerAddrs, addr) || slices.Contains(s.ClusterIPs, addr) ||
+			slices.Contains(s.LoadBalancerHosts, text) || text == a.NameOf(s.Name)
+	})
+}
+
+// Front returns the Service in front of a Gateway; nil if none is known.
+func (a Gateways) Front(g *model.Gateway) *model.Service {
+	if a.Own(g) {
+		return a.Snapshot.Service(model.FrontOf(g.Ref.ObjectName))
+	}
+	var found *model.Service
+	for s := range a.Snapshot.Services() {
+		listens := func(p model.Port) bool { return len(ListenersAt(g, p.Port, p.Protocol)) > 0 }
+		if a.fronts(s, g) && (found == nil || slices.ContainsFunc(s.Ports, listens)) {
+			found = s
+		}
+	}
+	return found
+}
+
+// where returns the served Gateways that pass a test.
+func (a Gateways) where(is func(*model.Gateway) bool) (all []*model.Gateway) {
+	for g := range a.All.Gateways.Values() {
+		if g.Served && is(g) {
+			all = append(all, g)
+		}
+	}
+	return all
+}
+
+// Behind returns the Gateways that a Service leads to. Some implementations have one Service for all.
+func (a Gateways) Behind(s *model.Service) []*model.Gateway {
+	return a.where(func(g *model.Gateway) bool { return a.fronts(s, g) })
+}
+
+// At returns the Gateways that have an address or a host name.
+func (a Gateways) At(address string) []*model.Gateway {
+	return a.where(func(g *model.Gateway) bool { return slices.Contains(a.Addresses(g), address) })
+}
+
+// ListenersAt returns the listeners of a port: the valid ones first, and then by how specific their hostnames are.
+func ListenersAt(g *model.Gateway, port uint16, p model.Protocol) []*model.Listener {
+	all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
+		func(l *model.Listener) bool { return l.Port != port || l.Protocol.Transport() != p })
+	slices.SortStableFunc(all, func(a, b *model.Listener) int {
+		return cmp.Or(model.CompareBool(b.Valid, a.Valid), route.CompareHostnames(a.Hostname, b.Hostname))
+	})
+	return all
+}
+
+// ListenerFor returns the listener that gets the connections for a host, or else an invalid one that was meant to; nil
+// if there is none.
+func (a Gateways) ListenerFor(g *model.Gateway, port uint16, p model.Protocol, host string) *model.Listener {
+	if a.Own(g) && p == model.TCP {
+		if l := a.Routes("").GatewayPort(g.Ref.ObjectName, port).Listener(host); l != nil {
+			return l.Of
+		}
+	}
+	for _, l := range ListenersAt(g, port, p) {
+		if model.HostnameCovers(l.Hostname, host) {
+			return l
+		}
+	}
+	return nil
+}
+
+// HasHost reports whether one of a route's own hostnames matches a host.
+func HasHost(r *model.Route, host string) bool {
+	return slices.ContainsFunc(r.Hostnames, func(h string) bool { return model.HostnameCovers(h, host) })
+}
+
+// How well a Gateway fits a destination, the best last.
+const (
+	FitsNot      = iota
+	FitsAnyHost  // it has a route for every host at the port
+	FitsName     // a listener or a route that asks for it has the host
+	fitsListener // the same, and it has a listener for the port
+	FitsRoute    // a route is attached there for the host
+	fitsRule     // a rule of that route matches
+)
+
+// Fit says how well a Gateway fits a destination; see FitsNot.
+func (a Gateways) Fit(g *model.Gateway, to explain.Destination) (fit int) {
+	host := to.Host()
+	l := a.ListenerFor(g, explain.Number(to.Port), to.Protocol, host)
+	named := slices.ContainsFunc(g.AllListeners(),
+		func(l *model.Listener) bool { return l.Hostname != "" && model.HostnameCovers(l.Hostname, host) })
+	attached := false
+	for _, r := range a.RoutesOf(g.Ref.ObjectName) {
+		named = named || HasHost(r, host)
+		attached = attached || l != nil && route.AttachedTo(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host))
+	}
+	switch {
+	case !named && attached:
+		return FitsAnyHost
+	case !named:
+		return FitsNot
+	case l == nil:
+		return FitsName
+	case !attached:
+		return fitsListener
+	case to.URL != nil && l.Valid && a.Routes("").ExplainGateway(g, l, to.URL, to.GRPC()).Rule != nil:
+		return fitsRule
+	}
+	return FitsRoute
+}
+
+// RoutesOf returns the routes that ask for a Gateway, or for one of its ListenerSets.
+func (a Gateways) RoutesOf(g model.ObjectName) []*model.Route {
+	if a.children == nil {
+		a.children = map[model.ObjectName][]*model.Route{}
+		for r := range a.All.Routes.Values() {
+			for _, p := range r.Parents {
+				if all := a.children[p.Gateway]; len(all) == 0 || all[len(all)-1] != r {
+					a.children[p.Gateway] = append(all, r)
+				}
+			}
+		}
+	}
+	return a.children[g]
+}
+
+// Ranked returns those of some Gateways that fit at least so well, the best first.
+func (a Gateways) Ranked(some []*model.Gateway, to explain.Destination, least int) []*model.Gateway {
+	fits := map[*model.Gateway]int{}
+	for _, g := range some {
+		fits[g] = a.Fit(g, to)
+	}
+	some = slices.DeleteFunc(slices.Clone(some), func(g *model.Gateway) bool { return fits[g] < least })
+	slices.SortStableFunc(some, func(g, h *model.Gateway) int { return cmp.Compare(fits[h], fits[g]) })
+	return some
+}
+
+// ByHost returns the Gateways that the host of a destination may mean, the best first.
+func (a Gateways) ByHost(to explain.Destination, least int) []*model.Gateway {
+	if to.Name == "" || a.All.Gateways.Len() == 0 {
+		return nil
+	}
+	return a.Ranked(slices.Collect(a.All.Gateways.Values()), to, least)
+}
+
+// Hostnames returns the hostnames of all routes, with a hint for each one that resembles a host.
+func (a Gateways) Hostnames(host string) (all, hints []string) {
+	for r := range a.All.Routes.Values() {
+		for _, h := range r.Hostnames {
+			if all = append(all, h); dns.Similar(h, host) || h == "*."+host {
+				hints = append(hints, fmt.Sprintf("%s has the similar hostname %s", r.Ref, h))
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all), hints[:min(len(hints), explain.MaxAdvice)]
+}
+
+// Addressless says why a Gateway has no address; empty if it has one, or if that is not known.
+func (a Gateways) Addressless(g *model.Gateway) (why string, advice []string) {
+	if len(a.Addresses(g)) > 0 || a.Planned || a.Assumed[g.Ref].MadeUp {
+		return "", nil
+	}
+	if s := a.Front(g); s != nil {
+		return a.Balancers().Pending(s)
+	}
+	if c, ok := a.Reported(g.Ref).Conditions.Get(model.Programmed); ok && !c.True && c.Reason != pending {
+		return "its controller reports " + c.String(), nil
+	}
+	return "no controller has given it one", []string{fmt.Sprintf("check that the controller %s runs",
+		cmp.Or(g.Controller, "of class "+g.Class))}
+}
+
+// ListenerList lists the listeners of a Gateway.
+func ListenerList(g *model.Gateway) string {
+	var all []string
+	for _, l := range g.AllListeners() {
+		all = append(all, route.ListenerText(l))
+	}
+	return explain.SomeOf(all)
+}
+
+// AskOther says how to ask about a Gateway that this process does not serve.
+func AskOther(g *model.Gateway) string {
+	return fmt.Sprintf("its class %s belongs to %s: add --kubeconfig to follow its routes", g.Class, g.Controller)
+}

@@ -1,0 +1,188 @@
+package cause
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/dns"
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/route"
+	"minato/internal/route/table"
+)
+
+// Ingresses says who serves an Ingress, and what it lacks. On other clusters, the controller is not minato.
+type Ingresses struct{ *Cluster }
+
+// Ingresses returns the causes for Ingresses.
+func (c *Cluster) Ingresses() Ingresses { return Ingresses{c} }
+
+// ByAnnotation is the port of a backend that AWS's controller takes from an annotation instead of a Service.
+const ByAnnotation = "use-annotation"
+
+// Unclaimed says why no controller seems to serve an Ingress; empty if one does. A controller writes its address into
+// the status, but some do so only with a flag.
+func (in Ingresses) Unclaimed(i *model.Ingress) (why string, advice []string, certain bool) {
+	if in.Planned || len(i.Addrs)+len(i.Hostnames) > 0 || !in.Foreign && i.Served {
+		return "", nil, false
+	}
+	if !in.Foreign {
+		return fmt.Sprintf("minato does not serve its class %q, and no other controller has given it an address", i.Class),
+			i.Findings.Texts(), true
+	}
+	advice = in.Workloads.Warnings("Ingress", i.Name)
+	names := strings.Join(slices.Sorted(maps.Keys(in.Classes)), " or ")
+	class, exists := in.Classes[i.Class]
+	byDefault := false
+	for _, c := range in.Classes {
+		byDefault = byDefault || c.Default
+	}
+	switch {
+	case in.Classes == nil || len(advice) > 0 && (exists || in.Front.Name == ""): // minato warns of missing classes too
+		return "no controller has given it an address", advice, false
+	case len(in.Classes) == 0:
+		return "the cluster has no IngressClass, and no controller has given it an address",
+			[]string{"install an Ingress controller: Kubernetes has none of its own"}, true
+	case i.Class == "" && !byDefault:
+		return "it has no class, no IngressClass is the default, and no controller has given it an address",
+			[]string{"set spec.ingressClassName to " + names}, true
+	case i.Class != "" && !exists:
+		return fmt.Sprintf("there is no IngressClass %q, and no controller has given it an address", i.Class),
+			[]string{"set spec.ingressClassName to " + names}, true
+	}
+	return "no controller has given it an address", []string{fmt.Sprintf("check that the controller %s runs, and that "+
+		"its own Service has an address", cmp.Or(class.Controller, "of the default class"))}, false
+}
+
+// OfOneClass returns the snapshot with the Ingresses of the controller that a URL leads to. Each controller of another
+// cluster knows only its own, and one that has written an address is more likely to be meant.
+func (in Ingresses) OfOneClass(to explain.Destination) *model.Snapshot {
+	if !in.Foreign || to.URL == nil {
+		return in.Snapshot
+	}
+	meant := to.Ingress
+	hasHost := func(r model.IngressRule) bool { return r.Host == to.URL.Hostname() }
+	for i := range in.Snapshot.Ingresses() {
+		if meant == nil && len(i.Addrs)+len(i.Hostnames) > 0 && slices.ContainsFunc(i.Rules, hasHost) {
+			meant = i
+		}
+	}
+	if meant == nil || meant.Class == "" {
+		return in.Snapshot
+	}
+	s := in.Snapshot.With(func(e *model.Edit) {
+		for i := range in.Snapshot.Ingresses() {
+			// With an address, it may be for another path at a controller of its own.
+			served := to.Ingress == nil && len(i.Addrs)+len(i.Hostnames) > 0
+			if i.Class != meant.Class && i.Class != "" && !served {
+				e.DeleteIngress(i.Name)
+			}
+		}
+	})
+	s.Revision = in.Snapshot.Revision
+	return s
+}
+
+// MissingBackend advises on a Service that an Ingress names, and that does not exist.
+func (in Ingresses) MissingBackend(name model.ServiceName) (advice []string) {
+	for namespace := range in.Snapshot.Namespaces() {
+		if in.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: name.Name}) != nil {
+			return []string{fmt.Sprintf("Service %s is in namespace %s, but an Ingress can use only Services of its own "+
+				"namespace: move the Ingress", name.Name, namespace)}
+		}
+	}
+	for s := range in.Snapshot.ServicesIn(name.Namespace) {
+		if dns.Similar(s.Name.Name, name.Name) {
+			return []string{fmt.Sprintf("did you mean Service %s?", s.Name.Name)}
+		}
+	}
+	return nil
+}
+
+// controllerLabels are parts of the selectors with which well-known controllers are installed, by a part of
+// spec.controller.
+var controllerLabels = map[string]string{"ingress-nginx": "=ingress-nginx", "nginx.org": "=nginx-ingress",
+	"traefik": "=traefik", "haproxy": "haproxy", "minato": "=minato-ingress"}
+
+// Fronts reports whether a Service is the one in front of the controller of an Ingress.
+func (in Ingresses) Fronts(s *model.Service, i *model.Ingress) bool {
+	web := func(p model.Port) bool { return p.Port == 80 }
+	if s.Selector == "" || !slices.ContainsFunc(s.Ports, web) {
+		return false
+	}
+	for part, label := range controllerLabels {
+		if strings.Contains(in.Classes[i.Class].Controller, part) && s.Type != model.TypeClusterIP &&
+			strings.Contains(s.Selector, label) {
+			return true
+		}
+	}
+	return SharesAddress(s, i)
+}
+
+// SharesAddress reports whether the status of an Ingress names an address of a Service.
+func SharesAddress(s *model.Service, i *model.Ingress) bool {
+	return slices.ContainsFunc(s.LoadBalancerAddrs, func(a netip.Addr) bool { return slices.Contains(i.Addrs, a) }) ||
+		slices.ContainsFunc(s.LoadBalancerHosts, func(h string) bool { return slices.Contains(i.Hostnames, h) })
+}
+
+// IsFront reports whether the requests that a Service gets are routed by Ingresses.
+func (in Ingresses) IsFront(s *model.Service) bool {
+	if s.Name == in.Front || in.Snapshot.ClassBehind(s.Name) != "" {
+		return true
+	}
+	for i := range in.Snapshot.Ingresses() {
+		if in.Foreign && in.Fronts(s, i) {
+			return true
+		}
+	}
+	return false
+}
+
+// UnreadFor lists the objects that an Ingress needs, and that a view from outside has not read.
+func (in Ingresses) UnreadFor(i *model.Ingress) (all model.Findings) {
+	a := cmp.Or(i.Policy.Access, new(model.Access))
+	if in.Foreign && (len(i.Policy.TLS.Secrets()) > 0 || a.Basic != nil ||
+		a.External != nil && a.External.HeaderMap.Name != "") {
+		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
+			"with an invalid one, all requests are refused"))
+	}
+	for _, f := range i.Findings {
+		if f.Code == model.UncheckedObject {
+			all.Add(f)
+		}
+	}
+	if _, known := in.Classes[i.Class]; in.Planned && !known && i.Adopted && i.Class != "" {
+		all.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", i.Class))
+	}
+	return all
+}
+
+// AuthFailure says so if every request needs a server of auth-url that the cluster lacks; empty otherwise.
+func (in Ingresses) AuthFailure(p *model.RoutePolicy) string {
+	if in.Foreign || p.Access == nil || p.Access.External == nil || p.Access.Any {
+		return ""
+	}
+	e := p.Access.External
+	name, _, err := route.ParseServer(map[bool]string{false: "http://", true: "https://"}[e.HTTPS] + e.Host)
+	if l := in.Routes("").Locate(name, model.TCP, in.Zone.Domain, false); err != nil || !l.Service ||
+		len(l.Addrs) > 0 || l.Outside.Host != "" {
+		return ""
+	}
+	return fmt.Sprintf("the server of auth-url has no ready endpoint; `minato explain %s` says why", name)
+}
+
+// ClassesWith returns the addresses at which Ingresses have rules for the host of a URL: "" for the shared one, and
+// then the classes with their own.
+func (in Ingresses) ClassesWith(to explain.Destination) (all []string) {
+	plan := in.Routes("")
+	for _, class := range append([]string{""}, plan.Classes()...) {
+		if to.URL != nil && plan.At(class).Port(route.IngressPort(to.TLS())).Serves(table.Hostname(to.URL.Hostname())) {
+			all = append(all, class)
+		}
+	}
+	return all
+}

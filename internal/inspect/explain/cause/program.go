@@ -1,0 +1,165 @@
+package cause
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/text/plural"
+)
+
+// Program is what is known about the program at a port of a pod.
+type Program struct {
+	Absent     string // why the pod refuses; only its sockets can show that
+	doubt      string // why it may refuse
+	Seen       bool   // a program listens there, as the sockets or a probe of the kubelet show
+	ports      []uint16
+	Undeclared bool // the doubt comes only from the ports that the pod declares
+	Local      bool // the program listens at the loopback only
+}
+
+// stockPorts are the ports of some official images.
+var stockPorts = map[string]uint16{"nginx": 80, "httpd": 80, "caddy": 80, "wordpress": 80, "tomcat": 8080,
+	"redis": 6379, "memcached": 11211, "mysql": 3306, "mariadb": 3306, "postgres": 5432, "mongo": 27017, "ghost": 2368,
+	"registry": 5000}
+
+// ProgramAt looks at the sockets of a pod or, if it cannot, at what the pod declares.
+func (c *Cluster) ProgramAt(p *model.Pod, at netip.AddrPort, protocol model.Protocol) Program {
+	if protocol != model.SCTP {
+		if sockets, err := c.Nodes.Sockets(p); err == nil {
+			return among(sockets, at, protocol, p.HostNetwork)
+		}
+	}
+	port := at.Port()
+	if protocol == model.TCP && slices.Contains(p.ProbedPorts, port) {
+		return Program{Seen: !c.Planned && p.Trouble == ""}
+	}
+	if usual := stockPorts[p.StockImage]; usual != 0 && protocol == model.TCP && !c.Planned {
+		if usual == port || usual == 80 && port == 443 {
+			return Program{}
+		}
+		return Program{doubt: fmt.Sprintf("the image %s listens at port %d, not %d", p.StockImage, usual, port),
+			ports: []uint16{usual}}
+	}
+	var l Program
+	var own []model.Port
+	for _, declared := range p.Ports {
+		if declared.Port == port && declared.Protocol == protocol {
+			return Program{}
+		}
+		if declared.Name != "http-envoy-prom" && !strings.HasPrefix(declared.Name, "linkerd-") { // those of injected sidecars
+			own, l.ports = append(own, declared), append(l.ports, declared.Port)
+		}
+	}
+	if len(own) > 0 {
+		l.Undeclared = true
+		l.doubt = fmt.Sprintf("no container declares port %d/%s, only %s", port, protocol, explain.ContainerPortList(own))
+	}
+	return l
+}
+
+// among looks for the socket that gets a connection. The other ports of a whole node would be no hint.
+func among(sockets []model.Socket, at netip.AddrPort, protocol model.Protocol, ofNode bool) Program {
+	if slices.ContainsFunc(sockets, func(s model.Socket) bool { return s.Accepts(at, protocol) }) {
+		return Program{Seen: true}
+	}
+	var l Program
+	var others []string
+	for _, s := range sockets {
+		switch {
+		case s.Addr.Port() == at.Port() && s.Protocol == protocol:
+			return Program{Absent: fmt.Sprintf("the program listens only at %s", s.Addr), Local: true}
+		case !ofNode && !s.Addr.Addr().IsLoopback() && (s.Protocol == protocol || s.Addr.Port() == at.Port()):
+			others = append(others, fmt.Sprintf("%d/%s", s.Addr.Port(), s.Protocol))
+			l.ports = append(l.ports, s.Addr.Port())
+		}
+	}
+	l.Absent = fmt.Sprintf("no program listens at port %d/%s", at.Port(), protocol)
+	if slices.Sort(others); len(others) > 0 {
+		others = slices.Compact(others)
+		l.Absent += ", only at " + strings.Join(others[:min(len(others), explain.MaxAddrs)], ", ")
+	}
+	return l
+}
+
+// Listening is the state of the programs at the backends of a connection.
+type Listening struct {
+	Service  *model.Service // nil if the connection does not pass its ports
+	Port     uint16
+	Protocol model.Protocol
+
+	Pods, Unseen int
+	Wrong        []model.Pod // that refuse, or may
+	First        Program     // of wrong[0]
+}
+
+// Add looks at the program at one more backend.
+func (l *Listening) Add(w *Cluster, p model.Pod, at netip.AddrPort) Program {
+	one := w.ProgramAt(&p, at, l.Protocol)
+	if l.Pods++; !one.Seen && one.Absent == "" {
+		l.Unseen++
+	}
+	if one.Absent+one.doubt != "" {
+		if l.Wrong = append(l.Wrong, p); len(l.Wrong) == 1 {
+			l.First, l.Port = one, at.Port()
+		}
+	}
+	return one
+}
+
+// Problem words what is wrong with the pods.
+func (l *Listening) Problem() string {
+	who, why := "pod "+l.Wrong[0].Namespace+"/"+l.Wrong[0].Name, cmp.Or(l.First.Absent, l.First.doubt)
+	switch {
+	case len(l.Wrong) < l.Pods:
+		return fmt.Sprintf("in %d of %s, such as %s, %s", len(l.Wrong), plural.Of(l.Pods, "pod"), l.Wrong[0].Name, why)
+	case l.Pods > 1:
+		return fmt.Sprintf("in all %d pods, %s", l.Pods, why)
+	}
+	return fmt.Sprintf("in %s, %s", who, why)
+}
+
+// Advice says what to change in the Service or the pods.
+func (l *Listening) Advice() string {
+	ports := slices.Compact(slices.Sorted(slices.Values(l.First.ports)))
+	port := "the port at which the program listens"
+	if len(ports) == 1 && ports[0] != l.Port {
+		port = fmt.Sprint(ports[0])
+	}
+	switch p := l.Wrong[0]; {
+	case l.First.Local:
+		return "let the program listen at all addresses (0.0.0.0 or ::); other pods cannot reach the loopback of a pod"
+	case l.Service != nil && l.Service.Selector != "" && len(l.Wrong) < l.Pods:
+		return fmt.Sprintf("selector %s also matches %s: if it does not belong to the Service, add a label that it lacks",
+			l.Service.Selector, cmp.Or(p.Owner, "pod "+p.Name))
+	case slices.Contains(ports, l.Port):
+		return "use the same protocol as the program, for the connection and in the Service"
+	case l.Service != nil:
+		return fmt.Sprintf("set targetPort of Service %s to %s", l.Service.Name, port)
+	}
+	return fmt.Sprintf("change the port of the connection to %s; only the address of a Service translates ports", port)
+}
+
+// PodsOf returns a function that finds pods by "namespace/name". It asks for those of a Service at once; s may be nil.
+func (c *Cluster) PodsOf(s *model.Service) func(name string) (model.Pod, bool) {
+	selected, known, asked := map[string]model.Pod{}, true, 0
+	if c.Pods != nil && s != nil && s.Selector != "" {
+		var pods []model.Pod
+		pods, known = c.Pods.Selected(s.Name.Namespace, s.Selector)
+		for _, p := range pods {
+			selected[p.Namespace+"/"+p.Name] = p
+		}
+	}
+	return func(name string) (model.Pod, bool) {
+		if p, ok := selected[name]; ok || name == "" || c.Pods == nil || !known || asked == explain.MaxEndpoints {
+			return p, ok
+		}
+		asked++
+		n := explain.ObjectName(name)
+		return c.Pods.Pod(n.Namespace, n.Name)
+	}
+}

@@ -1,0 +1,88 @@
+// Package check lists the broken Services, Ingresses, Gateways and routes, for `minato explain --all`.
+package check
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+)
+
+// checker collects the findings.
+type checker struct {
+	*cause.Cluster
+	report Report
+	broken map[model.ServiceName]string // why a Service has no backend at all
+	listed map[string]bool              // the lines of report.NotChecked
+}
+
+// Run looks at every Service, Ingress, Gateway and route of a namespace; "" stands for all. It has no client in mind,
+// and the work for each object does not grow with the number of the others.
+func Run(w explain.World, namespace string) Report {
+	c := &checker{Cluster: cause.New(w), report: Report{Findings: []Finding{}}, broken: map[model.ServiceName]string{},
+		listed: map[string]bool{}}
+	c.Brief = true
+	all, services := w.Snapshot.Services(), newServiceCheck(c)
+	if namespace != "" {
+		all = w.Snapshot.ServicesIn(namespace)
+	}
+	for s := range all {
+		c.report.Services++
+		services.service(s)
+	}
+	for i := range w.Snapshot.Ingresses() {
+		if namespace == "" || i.Name.Namespace == namespace {
+			c.report.Ingresses++
+			ingressCheck{c}.ingress(i)
+		}
+	}
+	gatewayCheck{c}.gatewayAPI(namespace)
+	if _, seen := c.Nodes.SeesSockets(); !seen && c.report.Services > 0 {
+		c.unchecked("whether programs listen at the ports that pods declare")
+	}
+	if !w.Planned && namespace != "" && !w.Snapshot.HasNamespace(namespace) && w.Only == nil {
+		c.report.Errors = append(c.report.Errors, fmt.Sprintf("there is no namespace %q", namespace))
+	}
+	slices.SortStableFunc(c.report.Findings, func(a, b Finding) int { return cmp.Compare(c.rank(a), c.rank(b)) })
+	return c.report
+}
+
+// found adds a finding. The pointer is valid until the next one is added.
+func (c *checker) found(code model.Code, severity Severity, kind string, name model.ObjectName, field, reason string,
+	advice ...string) *Finding {
+	all := &c.report.Findings
+	if severity == Note {
+		all = &c.report.Notes
+	}
+	*all = append(*all, Finding{Code: code, Severity: severity, Kind: kind, Namespace: name.Namespace, Name: name.Name,
+		Field: field, Reason: model.FormatText("%s", reason), Advice: advice})
+	return &(*all)[len(*all)-1]
+}
+
+func (c *checker) unchecked(all ...string) {
+	for _, text := range all {
+		if !c.listed[text] {
+			c.listed[text], c.report.NotChecked = true, append(c.report.NotChecked, text)
+		}
+	}
+}
+
+// rank orders findings by severity, and then by the number of clients that they are likely to affect.
+func (c *checker) rank(f Finding) (rank int) {
+	switch s := c.Snapshot.Service(model.ServiceName{Namespace: f.Namespace, Name: f.Name}); {
+	case f.Kind != "Service" || s == nil:
+		rank = 2
+	case s.Name == c.DNS:
+	case s.Type == model.TypeLoadBalancer || s.Type == model.TypeNodePort:
+		rank = 1
+	default:
+		rank = 3
+	}
+	if f.Severity != Broken {
+		rank += 4
+	}
+	return rank
+}

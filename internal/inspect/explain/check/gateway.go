@@ -1,0 +1,238 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+	"minato/internal/route"
+)
+
+// gatewayCheck checks the objects of the Gateway API.
+type gatewayCheck struct{ *checker }
+
+// gatewayAPI checks the Gateways, the routes and the BackendTLSPolicies of a namespace; "" stands for all.
+func (c gatewayCheck) gatewayAPI(namespace string) {
+	a := c.Conditions()
+	for g := range a.All.Gateways.Values() {
+		if (namespace == "" || g.Ref.Namespace == namespace) && !c.Assumed[g.Ref].MadeUp {
+			c.report.Gateways++
+			c.gateway(g)
+		}
+	}
+	for r := range a.All.Routes.Values() {
+		if namespace == "" || r.Ref.Namespace == namespace {
+			c.report.Routes++
+			c.route(r)
+			if namespace != "" {
+				c.listenersElsewhere(r)
+			}
+		}
+	}
+	for p := range a.All.Policies.Values() {
+		if namespace == "" || p.Ref.Namespace == namespace {
+			c.backendPolicy(p)
+		}
+	}
+}
+
+func (c gatewayCheck) gateway(g *model.Gateway) {
+	a := c.Conditions()
+	c.unchecked(c.Assumed[g.Ref].Unchecked...)
+	if _, classed := a.All.Classes.Get(g.Class); classed && !g.Served {
+		c.unchecked(fmt.Sprintf("%s and its routes, which the controller %s serves", g.Ref, g.Controller))
+		return
+	}
+	if why, advice, certain := a.Unaccepted(g); why != "" {
+		if c.found(model.ClassUnserved, severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
+			advice...); certain {
+			return
+		}
+	} else if why, advice := a.Addressless(g); why != "" && len(g.Ports) > 0 {
+		c.found(model.AddressMissing, severityOf(a.Own(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses",
+			"it has no address: "+why, advice...)
+	}
+	if s := c.Snapshot.Service(model.FrontOf(g.Ref.ObjectName)); s != nil && a.Own(g) && !c.Planned &&
+		slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied }) &&
+		!slices.ContainsFunc(slices.Collect(s.AllBackends()), func(b *model.Backend) bool { return b.Ready }) {
+		c.found(model.ClassUnserved, Broken, g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", "no proxy of its "+
+			"class is ready",
+			"`minato status` shows the state of the proxies")
+	}
+	c.listeners(g, g.Listeners)
+	for _, s := range g.Sets {
+		if refused, ok := cause.Refusal(s.Conditions, model.Accepted, 0); ok && len(s.Listeners) == 0 {
+			c.found(model.ListenerInvalid, Broken, s.Ref.Kind, s.Ref.ObjectName, "spec.parentRef",
+				fmt.Sprintf("%s (%s)", refused.Message, refused.Reason),
+				fmt.Sprintf("allow its namespace in spec.allowedListeners of %s", g.Ref))
+		}
+		c.listeners(g, s.Listeners)
+	}
+}
+
+func (c gatewayCheck) listeners(g *model.Gateway, all []*model.Listener) {
+	a := c.Conditions()
+	for i, l := range all {
+		owner, field := l.Ref.Owner, fmt.Sprintf("spec.listeners[%d]", i)
+		c.unchecked(c.Assumed[model.ListenerSubject(l.Ref)].Unchecked...)
+		reported, generation := a.ListenerReported(g, l)
+		switch {
+		case a.VendorListener(g, l):
+			c.unchecked(fmt.Sprintf("%s, whose protocol %s only its controller knows", l.Ref, l.Protocol))
+		case !l.Valid:
+			why, advice := cause.InvalidListener(g, l)
+			c.found(model.ListenerInvalid, Broken, owner.Kind, owner.ObjectName, field, why, advice...)
+		case a.Quotes(g):
+			for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
+				if refused, ok := cause.Refusal(reported, kind, generation); ok {
+					c.found(model.ListenerInvalid, severityOf(kind == model.Accepted || !reported.Is(model.Programmed)), owner.Kind,
+						owner.ObjectName, field, fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name,
+							cause.Quoted(refused, 0)))
+					break
+				}
+			}
+		}
+	}
+}
+
+func (c gatewayCheck) route(r *model.Route) {
+	a, before := c.Conditions(), len(c.report.Findings)
+	c.unchecked(c.Assumed[r.Ref].Unchecked...)
+	if len(r.Parents) == 0 {
+		c.found(model.RouteDetached, Doubtful, r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", cause.NoParents,
+			cause.AdviseParents)
+	}
+	own := false
+	for i, p := range r.Parents {
+		g := a.All.Gateway(p.Gateway)
+		own = own || g != nil && a.Own(g)
+		c.parent(r, p, fmt.Sprintf("spec.parentRefs[%d]", i))
+	}
+	c.displacements(r)
+	for i := 0; r.Served() && i < len(r.Rules); i++ {
+		c.rule(r, i, own)
+	}
+	for i, p := range r.Parents { // the status would only repeat another finding
+		if why, certain := a.Unreported(r, p); why != "" && len(c.report.Findings) == before && len(p.Attachments) > 0 {
+			c.found(model.RouteDetached, severityOf(certain), r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]",
+				i), why)
+		}
+	}
+}
+
+// listenersElsewhere reports a Gateway of another namespace at which the route has only invalid listeners.
+func (c gatewayCheck) listenersElsewhere(r *model.Route) {
+	for i, p := range r.Parents {
+		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
+		if g == nil || g.Ref.Namespace == r.Ref.Namespace || !c.Gateways().Own(g) {
+			continue
+		}
+		all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
+			func(l *model.Listener) bool { return !route.AttachedTo(r, l.Ref) })
+		if len(all) > 0 && !slices.ContainsFunc(all, func(l *model.Listener) bool { return l.Valid }) {
+			why, advice := cause.InvalidListener(g, all[0])
+			c.found(model.ListenerInvalid, Broken, r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]", i), why,
+				advice...)
+		}
+	}
+}
+
+func (c gatewayCheck) parent(r *model.Route, p model.RouteParent, field string) {
+	a := c.Conditions()
+	g, assumed := a.All.Gateway(p.Gateway), c.Assumed[p.Ref.ObjectRef]
+	why, advice := a.Detached(r, p)
+	switch {
+	case cause.OfMesh(p):
+		c.unchecked(fmt.Sprintf("%s at its parent %s, which is no Gateway", r.Ref, p.Ref))
+	case assumed.MadeUp:
+		c.unchecked(assumed.Unchecked...)
+	case why == "" || g != nil && !g.Served && g.Controller != "":
+	case g != nil && slices.ContainsFunc(g.Listeners, func(l *model.Listener) bool { return a.VendorListener(g, l) }):
+		c.unchecked(fmt.Sprintf("%s at %s, whose protocols only its controller knows", r.Ref, p.Ref))
+	default:
+		accepted := a.Foreign && a.ParentReported(r, p).Is(model.Accepted)
+		c.found(model.RouteDetached, severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field, "it is not attached: "+
+			why, advice...)
+	}
+}
+
+func (c gatewayCheck) rule(r *model.Route, index int, own bool) {
+	a, rule, field := c.Conditions(), r.Rules[index], fmt.Sprintf("spec.rules[%d]", index)
+	found := func(code model.Code, s Severity, field, why string, advice ...string) *Finding {
+		return c.found(code, s, r.Ref.Kind, r.Ref.ObjectName, field, why, advice...)
+	}
+	switch {
+	case rule.Problem != "" && own:
+		found(model.RuleInvalid, Broken, field, fmt.Sprintf("rules[%d] cannot be applied: %s", index, rule.Problem))
+	case rule.Problem != "":
+		c.unchecked(fmt.Sprintf("rules[%d] of %s, which minato could not apply: %s", index, r.Ref, rule.Problem))
+	case rule.Auth != nil && !c.Planned && c.Routes("").AuthFailure(&rule) != "":
+		found(model.AuthUnreachable, Broken, field+".filters", c.Routes("").AuthFailure(&rule))
+	case len(rule.Backends) == 0 && rule.Policy.Redirect == nil && len(c.Assumed[r.Ref].Unchecked) == 0:
+		found(model.RuleInvalid, Doubtful, field, fmt.Sprintf("rules[%d] has neither a backend nor a redirect", index))
+	}
+	for i, b := range rule.Backends {
+		at := fmt.Sprintf("%s.backendRefs[%d]", field, i)
+		switch unknown := a.UnknownBackend(own, b); {
+		case unknown != "":
+			c.unchecked(fmt.Sprintf("backend %s of %s: %s", route.BackendName(b), r.Ref, unknown))
+		case b.Problem != nil:
+			why, advice := a.InvalidBackend(r.Ref, b)
+			found(b.Problem.Code, severityOf(b.Weight > 0), at, why, advice...).Cause = b.Problem.Cause
+		case b.Weight > 0 && c.broken[b.Service] != "" && !c.Planned: // in manifests, one mistake should have one finding
+			found(model.BackendNotReady, Broken, at, fmt.Sprintf("its backend is Service %s, and %s", b.Service,
+				c.broken[b.Service]))
+		}
+	}
+	for _, m := range rule.Mirrors {
+		if m.Backend.Problem != nil && a.UnknownBackend(own, m.Backend) == "" {
+			why, advice := a.InvalidBackend(r.Ref, m.Backend)
+			found(m.Backend.Problem.Code, Doubtful, field+".filters", "its mirror gets nothing: "+why,
+				advice...).Cause = m.Backend.Problem.Cause
+		}
+	}
+}
+
+// displacements reports the TCP and UDP listeners at which an older route gets the connections.
+func (c gatewayCheck) displacements(r *model.Route) {
+	var lost [][2]string
+	used := false
+	for _, p := range r.Parents {
+		for _, at := range p.Attachments {
+			g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
+			for _, l := range g.AllListeners() {
+				used = used || g.ForwardedBy(l) == r.Ref
+				// The listeners of a Gateway that is made up are guesses.
+				why, advice := cause.Displaced(r, g, l)
+				if why != "" && l.Ref == at.Listener && !c.Assumed[l.Ref.Owner].MadeUp &&
+					!slices.Contains(lost, [2]string{why, advice}) {
+					lost = append(lost, [2]string{why, advice})
+				}
+			}
+		}
+	}
+	for _, one := range lost {
+		c.found(model.PathTaken, severityOf(!used), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", "it "+one[0], one[1])
+	}
+}
+
+func (c gatewayCheck) backendPolicy(p *model.BackendPolicy) {
+	a := c.Conditions()
+	why, field, advice := a.PolicyProblem(p)
+	if why == "" {
+		return
+	}
+	accepted, _ := p.Conditions.Get(model.Accepted)
+	own := slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
+		g := a.All.Gateway(n)
+		return g != nil && a.Own(g)
+	})
+	if accepted.Reason == "TargetNotFound" {
+		why += ", so it does not turn on TLS for that target"
+	}
+	// After a conflict, the older policy protects the backend.
+	c.found(model.PolicyInvalid, severityOf(own && !accepted.True && accepted.Reason != "Conflicted"), p.Ref.Kind,
+		p.Ref.ObjectName, field,
+		"it "+why, advice...)
+}

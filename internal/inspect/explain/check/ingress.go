@@ -1,0 +1,90 @@
+package check
+
+import (
+	"fmt"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+	"minato/internal/route"
+)
+
+// ingressCheck checks Ingresses.
+type ingressCheck struct{ *checker }
+
+func (c ingressCheck) ingress(i *model.Ingress) {
+	if why, advice, certain := c.Ingresses().Unclaimed(i); why != "" {
+		c.found(model.ClassUnserved, severityOf(certain), "Ingress", i.Name, "spec.ingressClassName", why, advice...)
+	}
+	seen := map[model.IngressBackend]bool{}
+	check := func(b model.IngressBackend, field string) {
+		if !seen[b] && b.Service != "" {
+			c.ingressBackend(i, b, field)
+		}
+		seen[b] = true
+	}
+	if i.Default != nil {
+		check(*i.Default, "spec.defaultBackend.service")
+	}
+	for r, rule := range i.Rules {
+		for p, path := range rule.Paths {
+			check(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
+		}
+	}
+	if all := c.Routes("").Findings(i.Name); (!c.Foreign || !i.Adopted) && i.Served && all.Has(model.Closed) {
+		c.found(model.Closed, Broken, "Ingress", i.Name, "metadata.annotations", "it asks for protection that minato "+
+			"cannot give, so its requests are refused", all.Texts()...)
+	} else if i.Served {
+		c.ingressNotes(i, all)
+	}
+	c.unchecked(c.Ingresses().UnreadFor(i).Texts()...)
+	if why := c.Ingresses().AuthFailure(&i.Policy); why != "" && i.Served {
+		c.found(model.AuthUnreachable, Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
+	}
+	for k, t := range i.TLS {
+		if !c.Foreign && i.Served && !i.Passthrough && t.Secret != "" && t.Certificate == nil {
+			c.found(model.CertificateMissing, Doubtful, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k),
+				fmt.Sprintf("Secret %s has no certificate, so clients get the default one", t.Secret))
+		}
+	}
+}
+
+func (c ingressCheck) ingressBackend(i *model.Ingress, b model.IngressBackend, field string) {
+	name := model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service}
+	switch problem := route.BackendProblem(c.Snapshot, i, b); {
+	case b.PortName == cause.ByAnnotation:
+	case problem.Is(model.BackendMissing):
+		c.found(problem.Code, Broken, "Ingress", i.Name, field+".name", fmt.Sprintf("there is no Service %s", name),
+			c.Ingresses().MissingBackend(name)...).Cause = problem.Cause
+	case problem.Is(model.BackendPortMissing):
+		lenient := *i // an unknown controller may take a targetPort, as ingress-nginx does
+		lenient.TargetPorts = c.Foreign && i.Adopted
+		c.found(problem.Code, severityOf(route.BackendProblem(c.Snapshot, &lenient, b) != nil), "Ingress", i.Name,
+			field+".port", fmt.Sprintf("backend %s names no TCP port of Service %s", b, name),
+			"its ports are "+explain.PortList(c.Snapshot.Service(name)))
+	case problem != nil && !c.Foreign:
+		c.found(problem.Code, Broken, "Ingress", i.Name, field+".name", problem.Text)
+	case c.broken[name] != "" && !c.Planned: // in manifests, one mistake should have one finding
+		c.found(model.BackendNotReady, Broken, "Ingress", i.Name, field+".name",
+			fmt.Sprintf("its backend is Service %s, and %s", name, c.broken[name]))
+	}
+}
+
+// ingressNotes lists the parts of an Ingress that have no effect.
+func (c ingressCheck) ingressNotes(i *model.Ingress, all model.Findings) {
+	for _, f := range all {
+		listed := !c.Foreign // another controller may support what minato does not
+		switch f.Code {
+		case model.BackendMissing, model.BackendPortMissing, model.BackendInvalid, model.CertificateMissing:
+			listed = false // they are no mere notes
+		case model.PathTaken: // in another cluster, one table stands for the controllers of all classes
+			older := c.Snapshot.Ingress(f.Cause.ObjectName)
+			listed = listed || older != nil && older.Class == i.Class
+		case model.CanaryUnused, model.ValueInvalid:
+			listed = true
+		}
+		if listed {
+			c.found(f.Code, Note, "Ingress", i.Name, "", f.Text)
+		}
+	}
+}

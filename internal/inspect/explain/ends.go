@@ -1,0 +1,103 @@
+package explain
+
+import (
+	"net/netip"
+	"net/url"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// The kinds of Origin.
+const (
+	FromPod  = "pod"
+	FromNode = "node"
+	FromLAN  = "lan"
+)
+
+// Origin is the place where the connection starts.
+type Origin struct {
+	Kind    string     `json:"kind"` // pod, node, or lan
+	Name    string     `json:"name,omitempty"`
+	Addr    netip.Addr `json:"address,omitzero"`
+	Node    string     `json:"node,omitempty"` // the node whose dataplane handles the connection first; empty on the LAN
+	Assumed bool       `json:"assumed,omitempty"`
+
+	Namespace string     `json:"-"` // of a pod
+	Pod       *model.Pod `json:"-"` // if the API was asked for it
+}
+
+func (o Origin) String() string {
+	var b strings.Builder
+	switch {
+	case o.Assumed:
+		b.WriteString("any pod in namespace " + o.Namespace)
+	case o.Kind == FromLAN && o.Name == "":
+		return o.Addr.String() + ", outside the cluster"
+	case o.Kind == FromLAN && o.Addr.IsValid():
+		return "the LAN, " + o.Addr.String()
+	case o.Kind == FromLAN:
+		return "the LAN"
+	case o.Kind == FromNode && o.Name != o.Node:
+		b.WriteString("pod " + o.Name + ", in the network of " + o.Node)
+	case o.Name != "":
+		b.WriteString(o.Kind + " " + o.Name)
+	default:
+		b.WriteString("a " + o.Kind)
+	}
+	if o.Addr.IsValid() {
+		b.WriteString(", " + o.Addr.String())
+	}
+	if o.Kind == FromPod {
+		b.WriteString(", on " + o.Node)
+	}
+	if o.Assumed {
+		b.WriteString(" (change with --from)")
+	}
+	return b.String()
+}
+
+// Flag returns the value of --from that names the origin.
+func (o Origin) Flag() string {
+	switch {
+	case o.Kind == FromLAN && o.Name != "":
+		return FromLAN
+	case o.Pod != nil:
+		return FromPod + "/" + o.Name
+	case o.Name != "":
+		return o.Kind + "/" + o.Name
+	}
+	return o.Addr.String()
+}
+
+// Destination is a parsed Query.To.
+type Destination struct {
+	Namespace string            // of the question
+	Service   model.ServiceName // from svc/NAME; otherwise empty
+	Name      string            // name to resolve; otherwise empty
+	Addr      netip.Addr        // otherwise invalid
+	Port      string            // number or name; empty if not given
+	Protocol  model.Protocol
+	Guessed   bool           // the user gave no protocol
+	URL       *url.URL       // an HTTP or WebSocket URL; otherwise nil
+	Ingress   *model.Ingress // from which the URL is made; may be nil
+	Gateway   *model.Gateway // that gets the connection, whatever the name resolves to; may be nil
+	Route     *model.Route   // from which the URL is made; may be nil
+}
+
+// TLS reports whether the destination is a URL that uses TLS.
+func (d Destination) TLS() bool {
+	return d.URL != nil && (d.URL.Scheme == "https" || d.URL.Scheme == "wss")
+}
+
+// Host returns the name that the client sends as its server name or in the header Host.
+func (d Destination) Host() string {
+	if d.URL != nil {
+		return table.Hostname(d.URL.Host)
+	}
+	return strings.TrimSuffix(d.Name, ".")
+}
+
+// GRPC reports whether the question names a GRPCRoute, so that the request is one of gRPC.
+func (d Destination) GRPC() bool { return d.Route != nil && d.Route.Ref.Kind == model.KindGRPCRoute }

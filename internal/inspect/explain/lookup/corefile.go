@@ -1,0 +1,98 @@
+package lookup
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"minato/internal/dns"
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// noServer ends the explanation if the cluster's DNS cannot answer. It returns false if it can.
+func (l *lookup) noServer() bool {
+	if l.LocalDNS || l.Planned || l.DNS.Name == "" {
+		return false
+	}
+	s := l.Snapshot.Service(l.DNS)
+	if s == nil {
+		if l.Foreign {
+			l.r.Uncheckedf("whether the cluster's DNS runs, because no Service %s is visible", l.DNS)
+		}
+		return false
+	}
+	for b := range s.AllBackends() {
+		if b.Protocol == model.UDP && (b.Ready || b.Serving) {
+			return false
+		}
+	}
+	l.r.Lookup.Outage = true
+	l.r.NoName("the cluster's DNS does not answer: Service %s has no ready backend", s.Name)
+	l.Diagnose(s, nil, l.EndpointsOf(s, l.r), l.r)
+	return true
+}
+
+// query answers as the cluster's DNS does, with all of its Corefile.
+func (l *lookup) query(name string) dns.Resolution {
+	for _, text := range l.Corefile.Unread[:min(len(l.Corefile.Unread), explain.MaxAdvice)] {
+		l.r.Uncheckedf("a part of the Corefile that minato does not evaluate: %s", text)
+	}
+	if l.Corefile.Resolve == nil {
+		return l.Names.Resolve(name)
+	}
+	return l.Corefile.Resolve(l.Names.Resolve, name, l.from.Addr)
+}
+
+// directiveOf names the directive that has made an answer; empty for the usual ones.
+func directiveOf(a dns.Resolution) string {
+	switch {
+	case a.Rewritten != "":
+		return "a rewrite in the Corefile to " + a.Rewritten
+	case a.By != "" && len(a.Addrs) > 0:
+		return a.By + " in the Corefile"
+	}
+	return ""
+}
+
+// stoppedByCorefile ends at a name without an address if a directive is the reason. It returns false if the search
+// goes on.
+func (l *lookup) stoppedByCorefile(name string, a dns.Resolution) bool {
+	found := l.r.Lookup
+	switch {
+	case a.By == "acl" && (name == found.Name || l.Named(name) != nil):
+		l.r.NoName("an acl in the Corefile keeps this client from asking for %s", name)
+	case a.By != "" && l.Named(name) != nil:
+		l.r.NoName("the Corefile answers for %s before it looks at Services: %s", name,
+			found.Steps[len(found.Steps)-1].Answer)
+		l.r.Advise("hosts and template pass other names on only with `fallthrough`, and the block needs `kubernetes`")
+	case name != found.Name || !l.isOutside(name):
+		return false
+	case a.Rewritten != "" && !a.Outside || a.By != "":
+		l.r.NoName("the Corefile decides about %s: %s", name, found.Steps[len(found.Steps)-1].Answer)
+	default:
+		return false
+	}
+	l.r.Advise("`kubectl -n kube-system edit configmap coredns` changes the Corefile")
+	return true
+}
+
+// cannotAsk ends at a name whose answer is known only to servers that explain cannot ask. It returns false otherwise.
+func (l *lookup) cannotAsk(name string, a dns.Resolution) bool {
+	meant := a.CNAME != "" && strings.Contains(name, ".") || l.isOutside(l.r.Lookup.Name) && a.CNAME == ""
+	private := l.Foreign && len(a.Servers) > 0 && !slices.Equal(a.Servers, l.query("invalid").Servers) // a stub domain
+	if !meant || !l.Planned && !private {
+		return false
+	}
+	l.r.Deliver("%s is outside the cluster, and is left to %s", name,
+		cmp.Or(explain.Join(a.Servers), "the upstream servers"))
+	l.r.Uncheckedf("whether %s has an address, and whether that machine answers", name)
+	return true
+}
+
+// askedHere records that the answer for a name outside the cluster is that of another resolver than the pods have.
+func (l *lookup) askedHere(name string) {
+	if l.Foreign && l.from.Kind != explain.FromLAN {
+		l.r.Uncheckedf("whether the cluster's upstream servers answer for %s as the resolver of this machine does", name)
+	}
+}

@@ -1,0 +1,289 @@
+// Package lookup resolves a name as a client does: by its hosts file, its search path and the Corefile. For a name
+// without an address, it says what was probably meant.
+package lookup
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/dns"
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+)
+
+// lookup resolves the destination's name with the resolver settings of the origin.
+type lookup struct {
+	*cause.Cluster
+	from explain.Origin
+	to   explain.Destination
+	r    *explain.Result
+
+	unanswering error // why the upstream servers do not answer
+	hidden      error // the name may lead to a namespace whose Services are not known
+}
+
+// Resolve returns the address to which the name of a destination leads, or the headless Service that has the name. If
+// it returns neither, it has ended the explanation.
+func Resolve(c *cause.Cluster, to explain.Destination, r *explain.Result) (addr netip.Addr, headless *model.Service,
+	err error) {
+	l := lookup{Cluster: c, from: r.From, to: to, r: r}
+	addr, headless = l.run()
+	return addr, headless, l.hidden
+}
+
+func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
+	found := &explain.Lookup{Name: strings.TrimSuffix(l.to.Name, ".")}
+	l.r.Lookup = found
+	if addrs, why := hosts(l.World, l.from, l.to.Name); len(addrs) > 0 {
+		found.Steps, found.Addrs, found.Chosen = []explain.Step{{Name: found.Name, Answer: explain.Few(addrs)}}, addrs,
+			l.Pick(l.from, addrs)
+		found.By = "the hosts file (" + why + ")"
+		return found.Chosen, nil
+	}
+	res := resolverOf(l.World, l.from)
+	if !res.cluster {
+		return l.elsewhere(res), nil
+	}
+	if found.Resolver = res.String(); l.noServer() {
+		return addr, nil
+	}
+	for _, name := range res.searched(l.to.Name) {
+		a := l.query(name)
+		var err error
+		if a.Outside && l.cannotAsk(cmp.Or(a.CNAME, a.Rewritten, name), a) {
+			return addr, nil
+		} else if a.Outside {
+			a.Addrs, err = l.ask(cmp.Or(a.CNAME, a.Rewritten, name))
+		}
+		found.Steps = append(found.Steps, explain.Step{Name: name, Answer: l.answer(name, a, err)})
+		found.CNAME, found.By = a.CNAME, directiveOf(a)
+		s := l.Named(cmp.Or(a.Rewritten, name))
+		if len(a.Addrs) == 0 && l.stoppedByCorefile(name, a) {
+			return addr, nil
+		}
+		if s != nil && a.CNAME != "" {
+			l.r.Service = s.Name.String()
+		}
+		if found.Addrs = a.Addrs; len(a.Addrs) > 0 {
+			found.Chosen = l.Pick(l.from, a.Addrs)
+			if s != nil && s.Headless && a.By == "" {
+				return addr, s
+			}
+			return found.Chosen, nil
+		}
+		if !a.Outside || a.CNAME == "" && name != found.Name {
+			continue
+		}
+		if addr := l.ingressAddr(cmp.Or(a.CNAME, name)); addr.IsValid() {
+			return addr, nil
+		}
+		if a.CNAME != "" {
+			l.alias(a.CNAME, err)
+			return addr, nil
+		}
+	}
+	return addr, mistake{l}.explain(found.Steps)
+}
+
+// ask resolves a name through the upstream servers. After one failure it does not ask again, since each timeout may
+// take seconds.
+func (l *lookup) ask(name string) (addrs []netip.Addr, err error) {
+	if l.Resolve != nil && l.unanswering == nil {
+		addrs, l.unanswering = l.Resolve(name)
+		if len(addrs) > 0 {
+			l.askedHere(name)
+		}
+	}
+	return addrs, l.unanswering
+}
+
+// answer describes the answer for a name.
+func (l *lookup) answer(name string, a dns.Resolution, err error) string {
+	alias := ""
+	if a.Rewritten != "" {
+		alias, name = "rewritten to "+a.Rewritten+", ", a.Rewritten
+	}
+	if a.CNAME != "" {
+		alias += "alias of " + a.CNAME + ", "
+	}
+	switch {
+	case len(a.Addrs) > 0 && a.By != "":
+		return alias + explain.Few(a.Addrs) + ", by " + a.By + " in the Corefile"
+	case len(a.Addrs) > 0:
+		return alias + explain.Few(a.Addrs)
+	case a.By == "forward":
+		return alias + "no address: no forward in the Corefile takes the name"
+	case a.By != "":
+		return alias + "no address, by " + a.By + " in the Corefile"
+	case a.Outside && err != nil:
+		return alias + "no answer from the upstream servers"
+	case a.Outside:
+		return alias + "no address from the upstream servers"
+	}
+	code := "NXDOMAIN"
+	if a.Exists {
+		code = "no address (NODATA)"
+	}
+	if why, ok := dns.Explain(l.Snapshot, l.Zone, name); ok && l.Visible(l.NamespaceOf(name)) {
+		code += ": " + why.Text
+	}
+	if a.Rewritten != "" {
+		return alias + code
+	}
+	return code
+}
+
+// alias ends at an ExternalName that points out of the cluster and has no address there.
+func (l *lookup) alias(cname string, err error) {
+	labels := strings.Split(cname, ".")
+	namespace := l.from.Namespace
+	if len(labels) == 2 {
+		namespace = labels[1]
+	}
+	if len(labels) > 1 {
+		l.askedHere(cname)
+	}
+	switch {
+	case err != nil:
+		l.r.NoName("it is an alias of %s, and the upstream servers do not answer: %v", cname, err)
+	case len(labels) == 1:
+		l.r.NoName("it is an alias of %q, which is looked up as it stands: an alias has no search path, and no "+
+			"external server knows a name without a dot", cname)
+	default:
+		l.r.NoName("it is an alias of %s, and the upstream servers know no such name", cname)
+	}
+	if inside := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]}); inside != nil &&
+		len(labels) <= 2 {
+		l.r.Advise("if Service %s is meant, its full name is %s", inside.Name, l.NameOf(inside.Name))
+		return
+	}
+	l.r.Advise("set externalName to the full name of an existing machine")
+}
+
+// elsewhere resolves a name for an origin that does not use the cluster's DNS. Only names outside the cluster and hosts
+// of Ingresses resolve there.
+func (l *lookup) elsewhere(res resolver) netip.Addr {
+	found := l.r.Lookup
+	if strings.Contains(found.Name, ".") && !strings.HasSuffix("."+found.Name, "."+l.Zone.Domain) {
+		if found.Addrs, _ = l.ask(found.Name); len(found.Addrs) > 0 {
+			found.Steps = []explain.Step{{Name: found.Name, Answer: explain.Few(found.Addrs)}}
+			found.Chosen = l.Pick(l.from, found.Addrs)
+			return found.Chosen
+		}
+	}
+	if a := l.ingressAddr(l.to.Name); a.IsValid() {
+		return a
+	}
+	if l.notOurs(res); l.to.URL != nil && l.from.Kind == explain.FromLAN && len(l.r.Advice) == 0 {
+		l.noHost()
+	}
+	if len(l.r.Advice) == 0 {
+		l.r.Advise("give an address, or --from pod/NAMESPACE/NAME to ask the cluster's DNS")
+	}
+	return netip.Addr{}
+}
+
+// notOurs ends with the explanation that the origin does not use the cluster's DNS.
+func (l *lookup) notOurs(res resolver) {
+	who := "a node"
+	switch {
+	case l.from.Kind == explain.FromLAN:
+		who = "a machine on the LAN"
+	case res.why != "":
+		who = "this pod (" + res.why + ")"
+	}
+	l.r.NoName("%s does not ask the cluster's DNS, and no other server knows the names of Services", who)
+	if res.advice != "" {
+		l.r.Advise("%s", res.advice)
+	}
+	usual := resolver{search: []string{l.to.Namespace + ".svc." + l.Zone.Domain, "svc." + l.Zone.Domain,
+		l.Zone.Domain}, ndots: defaultNdots}
+	for _, name := range usual.searched(l.to.Name) {
+		if s := l.Named(name); s != nil {
+			l.r.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there", s.Name.Namespace, s.Name.Name,
+				l.from.Flag())
+			return
+		}
+	}
+}
+
+// isOutside reports whether a name looks like one outside the cluster: its last label names no namespace.
+func (l *lookup) isOutside(name string) bool {
+	i := strings.LastIndexByte(name, '.')
+	return i >= 0 && name[i:] != ".svc" && !strings.HasSuffix(name, "."+l.Zone.Domain) &&
+		!l.Snapshot.HasNamespace(name[i+1:])
+}
+
+// ingressAddr returns the address of the Ingresses if one of them has a rule for the URL's host, and an invalid address
+// otherwise. In reality, DNS outside the cluster resolves the host; it should point to this address.
+func (l *lookup) ingressAddr(host string) netip.Addr {
+	if l.to.URL == nil {
+		return netip.Addr{}
+	}
+	to, url := l.to, *l.to.URL
+	url.Host, to.URL = host, &url
+	classes := l.Ingresses().ClassesWith(to)
+	if len(classes) == 0 {
+		return netip.Addr{}
+	}
+	a := l.frontAddr(classes[0])
+	if a.IsValid() {
+		l.r.Notef("DNS outside the cluster answers for %s: here it is taken to give %s, where Ingresses are served", host, a)
+	}
+	return a
+}
+
+// noHost ends a request from outside to a URL whose host has no Ingress.
+func (l *lookup) noHost() {
+	plan := l.Routes("")
+	e := plan.Explain(l.to.Name, l.to.URL.EscapedPath(), l.to.TLS())
+	l.r.NoName("DNS outside the cluster answers for %s, and no Ingress has a rule for it", l.to.Name)
+	l.r.Advice = append(l.r.Advice, e.Advice...)
+	var hosts []string
+	all := plan.Hosts()
+	for _, class := range plan.Classes() {
+		all = append(all, plan.At(class).Hosts()...)
+	}
+	for _, h := range all {
+		if dns.Similar(h.Name, l.to.Name) {
+			l.r.Advise("did you mean %s://%s%s?", l.to.URL.Scheme, h.Name, l.to.URL.EscapedPath())
+		}
+		hosts = append(hosts, cmp.Or(h.Name, "(any)"))
+	}
+	hostnames, hints := l.Gateways().Hostnames(l.to.Name)
+	if l.Snapshot.GatewayAPI.Routes.Len() > 0 {
+		l.r.NoName("DNS outside the cluster answers for %s, and no Ingress or route has a rule for it", l.to.Name)
+	}
+	if l.r.Advice = append(l.r.Advice, hints...); len(l.r.Advice) > 0 {
+		return
+	}
+	if len(hosts) > 0 {
+		l.r.Advise("Ingresses have rules for %s", strings.Join(hosts, ", "))
+	}
+	if len(hostnames) > 0 {
+		l.r.Advise("routes have the hostnames %s", explain.SomeOf(hostnames))
+	}
+}
+
+// frontAddr returns the address at which the Ingresses of a class are served. The shared one may be that of a
+// node.
+func (l *lookup) frontAddr(class string) netip.Addr {
+	if s := l.Snapshot.Service(model.ClassService(class)); s != nil && class != "" {
+		if all := slices.Concat(s.LoadBalancerAddrs, s.ClusterIPs); len(all) > 0 {
+			return all[0]
+		}
+	}
+	for i := range l.Snapshot.Ingresses() {
+		published := i.Controller != nil && len(i.Controller.Flags.PublishAddresses) > 0 // it may be outside the cluster
+		if i.Served && i.OwnAddress == class && len(i.Addrs) > 0 && !published {
+			return i.Addrs[0]
+		}
+	}
+	for n := range l.Snapshot.Nodes() {
+		return n.Addr(false)
+	}
+	return netip.Addr{}
+}

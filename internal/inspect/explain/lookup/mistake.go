@@ -1,0 +1,213 @@
+package lookup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"minato/internal/dns"
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// mistake finds out what a name without an address was meant for.
+type mistake struct{ *lookup }
+
+// explain says why no step gave an address, for the name that the user most likely meant. It returns the Service of
+// that name if it is headless, because then the reason is in its endpoints.
+func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
+	if l.misspelled() {
+		return nil
+	}
+	meant := l.meant(steps)
+	// Without the list of namespaces, the end of a name outside the cluster looks like a namespace.
+	namespace := l.NamespaceOf(meant)
+	if !l.Visible(namespace) && !slices.Contains([]string{"com", "org", "net", "io"}, namespace) {
+		l.hidden = explain.Hidden(namespace)
+		return nil
+	}
+	if l.podName(meant) {
+		return nil
+	}
+	if s := l.Named(meant); s != nil && s.Headless {
+		return s
+	}
+	why, ok := dns.Explain(l.Snapshot, l.Zone, meant)
+	if !ok || len(why.Advice) == 0 && l.isOutside(l.r.Lookup.Name) {
+		l.unknown(l.r.Lookup.Name)
+		return nil
+	}
+	l.r.NoName("%s", why.Text)
+	l.r.Advice = append(l.r.Advice, why.Advice...)
+	if host, _, _ := strings.Cut(meant, "."); len(l.r.Advice) == 0 && l.Pods != nil {
+		if p, ok := l.Pods.Pod(l.to.Namespace, host); ok {
+			l.r.Advise("%s is the name of a pod in namespace %s, and only Services have names in DNS", host, p.Namespace)
+			l.adviseServices(p)
+		}
+	}
+	if len(l.r.Advice) == 0 {
+		l.r.Advise("`kubectl get services -A` lists all Services; from another namespace, use SERVICE.NAMESPACE")
+	}
+	return nil
+}
+
+// unknown ends at a name outside the cluster that has no address.
+func (l mistake) unknown(name string) {
+	l.askedHere(name)
+	if l.unanswering != nil {
+		l.r.NoName("the upstream servers do not answer for %s: %v", name, l.unanswering)
+		if !l.Foreign {
+			l.r.Advise("check the nameservers in this machine's /etc/resolv.conf, because the cluster's DNS uses them")
+		}
+		return
+	}
+	l.r.NoName("neither the cluster's DNS nor the upstream servers know %s", name)
+	l.r.Advise("check the spelling; names in the cluster are SERVICE.NAMESPACE")
+}
+
+// meant returns the fully qualified name that the user most likely meant. One label is a Service in the origin's
+// namespace. Two labels are a Service and its namespace, unless the second label is a Service in the origin's
+// namespace: then the first is one of its endpoints.
+func (l mistake) meant(steps []explain.Step) string {
+	asked := strings.TrimSuffix(l.to.Name, ".")
+	labels := strings.Split(asked, ".")
+	names := make([]string, len(steps))
+	for i, s := range steps {
+		names[i] = s.Name
+	}
+	if strings.HasSuffix(asked, ".pod."+l.Zone.Domain) {
+		return asked
+	}
+	if len(labels) > 1 &&
+		l.Snapshot.Service(model.ServiceName{Namespace: l.from.Namespace, Name: labels[len(labels)-1]}) != nil {
+		return names[0]
+	}
+	for _, suffix := range []string{"", "." + l.Zone.Domain, ".svc." + l.Zone.Domain} {
+		if name := asked + suffix; slices.Contains(names, name) && l.isService(name) {
+			return name
+		}
+	}
+	return names[0]
+}
+
+// isService reports whether a name has the form SERVICE.NAMESPACE.svc.DOMAIN, or lies below such a name.
+func (l mistake) isService(name string) bool {
+	short, ok := strings.CutSuffix(name, ".svc."+l.Zone.Domain)
+	return ok && strings.Contains(short, ".")
+}
+
+// misspelled explains a name that works after a usual correction. It returns false for other names.
+func (l mistake) misspelled() bool {
+	name, svc := l.r.Lookup.Name, ".svc."+l.Zone.Domain
+	if p := l.from.Pod; p != nil && slices.Contains(p.Containers, name) && l.Named(name+"."+p.Namespace+svc) == nil {
+		l.r.NoName("%s is a container of the client's own pod, and containers have no names in DNS", name)
+		l.r.Advise("connect to localhost: the containers of a pod share its network")
+		return true
+	}
+	var short, why string
+	if before, domain, ok := strings.Cut(name, ".svc."); ok && domain != l.Zone.Domain {
+		short, why = before, fmt.Sprintf("the domain of this cluster is %s, not %s", l.Zone.Domain, domain)
+	} else if before, ok := strings.CutSuffix(name, ".pod."+l.Zone.Domain); ok {
+		short, why = before, "the names below .pod are only addresses with dashes; other names are below .svc"
+	} else if before, ok := strings.CutSuffix(name, "."+l.Zone.Domain); ok && !strings.HasSuffix(name, svc) {
+		short, why = before, "the name lacks .svc between the namespace and the cluster's domain"
+	} else {
+		return false
+	}
+	if l.Named(short+svc) == nil && len(l.query(short+svc).Addrs) == 0 {
+		return l.Visible(l.NamespaceOf(short+svc)) && l.podName(short+svc)
+	}
+	l.r.NoName("%s", why)
+	l.r.Advise("ask for %s", short+svc)
+	return true
+}
+
+// podName explains a name without an address that was meant for a pod or a workload. It returns false for other names.
+// name is fully qualified, below the domain of Services.
+func (l mistake) podName(name string) bool {
+	short, _ := strings.CutSuffix(name, ".svc."+l.Zone.Domain)
+	labels := strings.Split(short, ".")
+	if l.Pods == nil || short == name || len(labels) < 2 || len(labels) > 3 {
+		return false
+	}
+	namespace, host := labels[len(labels)-1], labels[0]
+	if len(labels) == 2 && l.Named(name) != nil || !l.Snapshot.HasNamespace(namespace) {
+		return false
+	}
+	for _, p := range l.Pods.In(namespace) {
+		_, workload, _ := strings.Cut(p.Owner, " ")
+		switch {
+		case p.Name == host || p.Hostname == host:
+			return l.nameOfPod(p, labels[1:len(labels)-1])
+		case workload == host && len(labels) == 2:
+			l.r.NoName("%s is the name of a %s, and only Services have names in DNS", host, strings.Fields(p.Owner)[0])
+			l.adviseServices(p)
+			return true
+		}
+	}
+	return false
+}
+
+// nameOfPod says which name a pod has, if it is not the one below the Service that was asked for.
+func (l mistake) nameOfPod(p model.Pod, below []string) bool {
+	field := "the subdomain of the pod"
+	if strings.HasPrefix(p.Owner, "StatefulSet ") {
+		field = "serviceName of " + p.Owner
+	}
+	s := l.Snapshot.Service(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain})
+	works := s != nil && p.Hostname != "" && s.Selector != "" && p.Matches(s.Selector)
+	switch {
+	case len(below) == 0:
+		l.r.NoName("%s is the name of a pod, and a pod has a name in DNS only below a Service", p.Name)
+		if p.Subdomain == "" {
+			l.r.Advise("for the name HOSTNAME.SUBDOMAIN, set `hostname` and `subdomain` in the pod, and create a " +
+				"headless Service with the name of the subdomain")
+		}
+	case p.Hostname == "" || p.Subdomain == "":
+		l.r.NoName("pod %s has no name below Service %s, because it lacks a hostname or a subdomain", p.Name,
+			below[0])
+		l.r.Advise("use a StatefulSet with `serviceName: %s`, or set hostname and `subdomain: %[1]s` in the pod", below[0])
+	case p.Subdomain != below[0]:
+		l.r.NoName("pod %s has no name below Service %s, because %s is %q", p.Name, below[0], field, p.Subdomain)
+		if !works {
+			l.r.Advise("change %s to %q, which needs new pods, or create a headless Service %s for them", field, below[0],
+				p.Subdomain)
+		}
+	case s == nil:
+		l.r.NoName("%s is %q, but there is no Service %s/%[2]s", field, p.Subdomain, p.Namespace)
+		l.r.Advise("create it, with `clusterIP: None` and a selector for the pods")
+	case !works && s.Selector != "":
+		l.r.NoName("pod %s has no name below Service %s, because selector %s does not match it", p.Name,
+			s.Name, s.Selector)
+		l.r.Advise("change the selector, or the labels of the pod")
+	case p.Trouble != "" && !s.PublishNotReady:
+		l.r.NoName("pod %s has no name below Service %s while it is not ready: %s", p.Name, s.Name, p.Trouble)
+		l.r.Advise("set publishNotReadyAddresses: true if the name must resolve before the pod is ready")
+		return true
+	default:
+		return false
+	}
+	if works {
+		l.r.Advise("its name is %s.%s", p.Hostname, l.NameOf(s.Name))
+	} else if len(below) == 0 {
+		l.adviseServices(p)
+	}
+	return true
+}
+
+// adviseServices names the Services through which a pod can be reached.
+func (l mistake) adviseServices(p model.Pod) {
+	before := len(l.r.Advice)
+	for s := range l.Snapshot.ServicesIn(p.Namespace) {
+		if s.Selector != "" && p.Matches(s.Selector) && len(l.r.Advice) < explain.MaxAdvice {
+			l.r.Advise("Service %s selects it: ask for %s", s.Name, l.NameOf(s.Name))
+		}
+	}
+	if len(l.r.Advice) == before {
+		object := "pod " + p.Name // kubectl exposes no StatefulSet and no DaemonSet
+		if name, ok := strings.CutPrefix(p.Owner, "Deployment "); ok {
+			object = "deployment " + name
+		}
+		l.r.Advise("create a Service: `kubectl -n %s expose %s --port PORT`", p.Namespace, object)
+	}
+}

@@ -1,0 +1,123 @@
+package lookup
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/text/plural"
+)
+
+// defaultNdots is the value in every pod's resolv.conf: names with fewer dots are first tried with the search path.
+const defaultNdots = 5
+
+// resolver holds the settings of an origin's resolv.conf.
+type resolver struct {
+	cluster bool // it asks the cluster's DNS
+	search  []string
+	ndots   int
+	why     string // reason for unusual settings
+	advice  string // how to use the cluster's DNS, if it is not used
+}
+
+func (r resolver) String() string {
+	s := cmp.Or(model.Prefixed("search ", strings.Join(r.search, " ")), "no search path")
+	if r.ndots != defaultNdots {
+		s += ", names with fewer than " + plural.Of(r.ndots, "dot")
+	}
+	if r.why != "" {
+		s += " (" + r.why + ")"
+	}
+	return s
+}
+
+// AsksCluster reports whether an origin sends its queries to the cluster's DNS.
+func AsksCluster(w *explain.World, o explain.Origin) bool { return resolverOf(w, o).cluster }
+
+// resolverOf follows the kubelet's rules for a pod's resolv.conf (pkg/kubelet/network/dns). Nodes and machines outside
+// the cluster do not use the cluster's DNS.
+func resolverOf(w *explain.World, o explain.Origin) resolver {
+	pod := o.Pod
+	if pod == nil {
+		pod = &model.Pod{DNSPolicy: "ClusterFirst"}
+		if o.Kind != explain.FromPod {
+			return resolver{}
+		}
+	}
+	policy := pod.DNSPolicy
+	r := resolver{cluster: true, ndots: defaultNdots}
+	switch {
+	case policy == "None":
+		r = resolver{ndots: 1, why: "dnsPolicy None: dnsConfig alone counts",
+			advice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers"}
+		if s := w.Snapshot.Service(w.DNS); s != nil {
+			r.cluster = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
+				a, _ := netip.ParseAddr(text)
+				return slices.Contains(s.ClusterIPs, a) || w.Foreign && a.IsLinkLocalUnicast() // NodeLocal DNSCache
+			})
+		}
+	case policy == "Default":
+		r = resolver{ndots: 1, search: w.NodeSearch, why: "dnsPolicy Default: as the node",
+			advice: "set dnsPolicy: ClusterFirst"}
+	case pod.HostNetwork && policy != "ClusterFirstWithHostNet":
+		r = resolver{ndots: 1, search: w.NodeSearch, why: "hostNetwork, and dnsPolicy " + policy + ": as the node",
+			advice: "set dnsPolicy: ClusterFirstWithHostNet"}
+	default:
+		r.search = append([]string{o.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
+			w.NodeSearch...)
+	}
+	r.search = appendNew(r.search, pod.Searches)
+	if pod.Ndots != nil {
+		r.ndots = *pod.Ndots
+	}
+	return r
+}
+
+func appendNew(have, more []string) []string {
+	have = slices.Clone(have)
+	for _, s := range more {
+		if s = strings.TrimSuffix(s, "."); !slices.Contains(have, s) {
+			have = append(have, s)
+		}
+	}
+	return have
+}
+
+// searched lists the fully qualified names in the order in which resolvers try them.
+func (r resolver) searched(name string) []string {
+	if absolute, ok := strings.CutSuffix(name, "."); ok {
+		return []string{absolute}
+	}
+	var names []string
+	for _, suffix := range r.search {
+		names = append(names, strings.TrimSuffix(name+"."+suffix, "."))
+	}
+	if strings.Count(name, ".") >= r.ndots {
+		return slices.Insert(names, 0, name)
+	}
+	return append(names, name)
+}
+
+// hosts looks up a name in the hosts file of an origin, which comes before DNS. A pod's file is as the kubelet writes
+// it (pkg/kubelet/kubelet_pods.go). why says where the entry comes from.
+func hosts(w *explain.World, o explain.Origin, name string) (addrs []netip.Addr, why string) {
+	switch name {
+	case "localhost":
+		return []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}, "the client itself"
+	case "ip6-localhost", "ip6-loopback":
+		return []netip.Addr{netip.IPv6Loopback()}, "the client itself"
+	}
+	p := o.Pod
+	if p == nil {
+		return nil, ""
+	}
+	own := cmp.Or(p.Hostname, p.Name)
+	if full := own + "." + w.NameOf(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain}); !p.HostNetwork &&
+		(name == own || name == full && p.Subdomain != "") {
+		return []netip.Addr{p.Addr}, "the pod's own name"
+	}
+	return p.HostAliases[name], "hostAliases of the pod"
+}

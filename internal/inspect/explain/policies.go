@@ -1,0 +1,65 @@
+package explain
+
+import "fmt"
+
+// The steps of a connection at which NetworkPolicies apply.
+const (
+	StepDNS        = "dns"
+	StepConnection = "connection"
+	StepProxy      = "proxy"
+)
+
+// PolicyReport holds the decisions of the NetworkPolicies that select an end of the connection.
+type PolicyReport struct {
+	Enforced  bool             `json:"enforced"` // false: the decisions do not change the verdict
+	Decisions []PolicyDecision `json:"decisions"`
+	Allow     string           `json:"allow,omitempty"` // NetworkPolicies that would allow the connection, as YAML
+}
+
+// The verdicts of a PolicyDecision.
+const (
+	PolicyAllowed = "allowed"
+	PolicyDenied  = "denied"
+	PolicyUnknown = "unknown"
+)
+
+// PolicyDecision is the result of one direction of one step.
+type PolicyDecision struct {
+	Step      string   `json:"step"`      // dns, connection or proxy
+	Direction string   `json:"direction"` // egress or ingress
+	From      string   `json:"from"`      // the source, as the engine sees it
+	To        []string `json:"to"`
+	Port      uint16   `json:"port"`
+	Protocol  string   `json:"protocol"`
+	Verdict   string   `json:"verdict"`          // allowed, denied or unknown
+	Policies  []string `json:"policies"`         // the one that allows the connection, or else those that isolate the pod
+	Rules     []string `json:"rules,omitempty"`  // of these policies, in words
+	Doubts    []string `json:"doubts,omitempty"` // cases in which an engine decides otherwise
+}
+
+// Unknown reports whether the decision depends on facts that are missing.
+func (d PolicyDecision) Unknown() bool { return d.Verdict == PolicyUnknown }
+
+func (d PolicyDecision) String() string {
+	to := d.To[0]
+	if len(d.To) > 1 {
+		to += fmt.Sprintf(" and %d more", len(d.To)-1)
+	}
+	text := fmt.Sprintf("%s from %s to %s at %d/%s: ", d.Direction, d.From, to, d.Port, d.Protocol)
+	policies, allow := FirstOf(d.Policies, ", "), "allows"
+	if len(d.Policies) > 1 {
+		allow = "allow"
+	}
+	switch d.Verdict {
+	case PolicyAllowed:
+		return text + "allowed by " + policies
+	case PolicyDenied:
+		text += "denied by "
+	default:
+		text += "may be denied by "
+	}
+	if len(d.Rules) == 0 {
+		return fmt.Sprintf("%s%s, which %s no %s", text, policies, allow, d.Direction)
+	}
+	return fmt.Sprintf("%s%s, which %s it only %s", text, policies, allow, FirstOf(d.Rules, "; "))
+}

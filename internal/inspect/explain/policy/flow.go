@@ -1,0 +1,292 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/netpol"
+	"minato/internal/model"
+)
+
+// flow is a connection to one backend.
+type flow struct {
+	from, to party
+	port     uint16
+	protocol model.Protocol
+
+	// The Service or hostPort on the way, if there is one.
+	via         string         // the node that translates the destination
+	asked       netip.AddrPort // the destination before that
+	masqueraded bool
+}
+
+// flowTo returns the flow to a backend of a result.
+func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Choice, protocol model.Protocol) flow {
+	w := flow{from: p.inFamily(from, b.Addr.Addr().Is6()), to: p.server(b), port: b.Addr.Port(), protocol: protocol}
+	if p.Planned && r.Service == "default/kubernetes" {
+		w.to = party{End: netpol.End{Addrs: anyAddr(b.Addr.Addr().Is6())}, name: "the API server"}
+	}
+	if r.Node != "" && r.Addr != b.Addr {
+		w.via, w.asked, w.masqueraded = r.Node, r.Addr, b.SourceWhy != explain.Unchanged
+	}
+	return w
+}
+
+// detour reports whether the connection leaves the client's node before it is translated.
+func (w flow) detour() bool { return w.via != "" && w.from.node != "" && w.via != w.from.node }
+
+// view is a connection as an engine may see it. The first view of a flow is that of an engine that filters forwarded
+// packets beside kube-proxy, as kube-router does. Each other view has the case in which it applies.
+type view struct {
+	from, to party
+	port     uint16
+	when     string
+	tunnel   bool // so common that the suggested policy allows it too
+}
+
+// egressViews returns what the engine on the client's node sees.
+func (p *policyCheck) egressViews(w flow) []view {
+	views := []view{{from: w.from, to: w.to, port: w.port}}
+	if w.detour() {
+		views[0].when = "the pod network translates the NodePorts of other nodes at the client"
+		return append([]view{{from: w.from, to: p.nodeAt(w.via, w.asked.Addr()), port: w.asked.Port()}}, views...)
+	}
+	if w.to.host != nil {
+		views = append(views, view{from: w.from, to: *w.to.host, port: w.port, when: matchesHostNetwork})
+	}
+	return views
+}
+
+const matchesHostNetwork = "pods with hostNetwork count by their labels"
+
+// ingressViews returns what the engine on the backend's node sees. A node masquerades after it has filtered, so its own
+// pods are judged by the earlier source. There is no view if the source is the pod's own node, which is always allowed.
+func (p *policyCheck) ingressViews(w flow) (views []view) {
+	ipv6 := w.to.Addrs.Addr().Is6()
+	add := func(from party, when string) {
+		views = append(views, view{from: from, to: w.to, port: w.port, when: when})
+	}
+	addNode := func(from party) {
+		tunnel, ok := p.tunnel(from.node, ipv6)
+		if ok && p.FlannelVXLAN[from.node] {
+			tunnel.name += fmt.Sprintf(" (its tunnel, %s)", tunnel.Addrs.Addr())
+			add(tunnel, "")
+		} else if add(from, ""); ok {
+			add(tunnel, fmt.Sprintf("%s sends through a tunnel with an address of its own, such as flannel's %s", from.node,
+				tunnel.Addrs.Addr()))
+			views[1].tunnel = true
+		}
+	}
+	switch {
+	case w.masqueraded && w.via != w.to.node:
+		addNode(p.nodeIn(w.via, ipv6))
+		add(w.from, "the pod network keeps the client's identity when it masquerades")
+	case w.detour() && w.from.Pod != nil:
+		add(p.nodeIn(w.from.node, ipv6), "")
+		add(w.from, "the pod network does not masquerade the connections of pods to other nodes")
+	case w.from.isNode() && w.from.node == w.to.node && !w.detour() && !p.Planned:
+		return nil
+	case w.from.isNode() && !w.detour():
+		addNode(w.from)
+	default:
+		add(w.from, "")
+		if n := p.Snapshot.NodeNamed(w.via); n != nil && w.masqueraded && w.from.node == "" &&
+			p.r.Kind != model.NodePort.String() {
+			add(party{End: netpol.End{Addrs: single(n.Addr(ipv6))}},
+				"the connection enters at another node, which masquerades it")
+		}
+	}
+	if w.from.host != nil {
+		add(*w.from.host, matchesHostNetwork)
+	}
+	return views
+}
+
+// judgement is the decision about one direction of a flow.
+type judgement struct {
+	netpol.Decision
+	view
+	direction netpol.Direction
+	policies  []model.NetworkPolicy // of the namespace
+	doubts    []string
+	needed    []netpol.Connection // what a new policy has to allow
+}
+
+func (v view) connection(protocol model.Protocol) netpol.Connection {
+	return netpol.Connection{From: v.from.End, To: v.to.End, Port: v.port, Protocol: protocol}
+}
+
+// decide judges the first view, and records a doubt for each other view or engine with the opposite result.
+func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, protocol model.Protocol) judgement {
+	j := judgement{Decision: netpol.Decision{Allowed: netpol.Yes}, direction: d}
+	if len(views) == 0 || subject.Pod == nil {
+		return j
+	}
+	j.view, j.policies = views[0], p.policies(subject.Pod.Namespace)
+	if j.Decision = netpol.Decide(j.policies, d, j.connection(protocol)); j.Allowed == netpol.Unknown {
+		return j
+	}
+	opposite := fmt.Sprintf("%s this %s", map[bool]string{true: "blocks", false: "allows"}[j.Allowed == netpol.Yes], d)
+	for i, v := range views {
+		c := v.connection(protocol)
+		allowed := netpol.Decide(j.policies, d, c).Allowed
+		if allowed != j.Allowed && allowed != netpol.Unknown {
+			j.doubts = append(j.doubts, fmt.Sprintf("if %s, the engine %s", v.when, opposite))
+		}
+		if i > 0 && !v.tunnel {
+			continue
+		}
+		j.needed = append(j.needed, c)
+		if why := netpol.KubeRouter(j.policies, d, c, p.podsIn); why != "" && allowed == j.Allowed {
+			j.doubts = append(j.doubts, fmt.Sprintf("kube-router %s, unlike the specification: %s", opposite, why))
+		}
+	}
+	j.doubtAddresses(protocol)
+	return j
+}
+
+// doubtAddresses records the cases in which engines disagree about the addresses of pods and nodes.
+func (j *judgement) doubtAddresses(protocol model.Protocol) {
+	c := j.connection(protocol)
+	peer, end := j.from, &c.From
+	if j.direction == netpol.Egress {
+		peer, end = j.to, &c.To
+	}
+	end.Addrs = netip.Prefix{}
+	switch {
+	case j.Allowed == netpol.No && j.direction == netpol.Egress && peer.isNode() && peer.node == j.from.node:
+		j.doubts = append(j.doubts, "some engines always let a pod reach its own node")
+	case j.Allowed == netpol.Yes && (peer.Pod != nil || peer.isNode()) &&
+		netpol.Decide(j.policies, j.direction, c).Allowed == netpol.No:
+		j.doubts = append(j.doubts, fmt.Sprintf("only an ipBlock allows this %s, and some engines, such as Cilium, do "+
+			"not apply ipBlocks to pods and nodes", j.direction))
+	}
+}
+
+// denial says why a flow is closed.
+type denial struct {
+	by, reason string
+	hints      []string
+	judgements []judgement
+}
+
+// judge records the decisions about a flow. It returns nil unless one of them denies the connection.
+func (p *policyCheck) judge(step string, w flow) (d *denial) {
+	itself := w.from.Pod != nil && w.from.name == w.to.name && !w.detour()
+	if itself && w.via == "" {
+		return nil // the packets stay in the pod
+	}
+	both := []judgement{p.decide(netpol.Egress, w.from, p.egressViews(w), w.protocol),
+		p.decide(netpol.Ingress, w.to, p.ingressViews(w), w.protocol)}
+	p.doubtHostNetwork(w)
+	for i, j := range both {
+		if itself && j.Allowed == netpol.No && both[1-i].Allowed != netpol.No {
+			j.Allowed, j.doubts = netpol.Unknown, append(j.doubts, "the pod reaches itself through the Service: some "+
+				"engines block that unless both directions are allowed")
+		}
+		p.record(step, j, w.protocol)
+		if j.Allowed != netpol.No {
+			continue
+		}
+		if d == nil {
+			d = &denial{by: named(policyNames(j.Policies)), reason: j.reason(w.protocol)}
+		}
+		d.judgements, d.hints = append(d.judgements, j), append(d.hints, w.hints(j)...)
+	}
+	return d
+}
+
+// doubtHostNetwork reports the policies that would block a flow if they applied to pods with hostNetwork.
+func (p *policyCheck) doubtHostNetwork(w flow) {
+	for i, end := range []party{w.from, w.to} {
+		if end.host == nil || !p.Enforced {
+			continue
+		}
+		d, v := netpol.Egress, view{from: *end.host, to: w.to, port: w.port}
+		if i == 1 {
+			d, v.from, v.to = netpol.Ingress, w.from, *end.host
+		}
+		if j := netpol.Decide(p.policies(end.host.Pod.Namespace), d, v.connection(w.protocol)); j.Allowed == netpol.No {
+			p.r.NotChecked.Add(model.UncheckedPolicy.Findingf("%s would block this %s, but most engines do not apply "+
+				"policies to pods with hostNetwork",
+				named(policyNames(j.Policies)), d))
+		}
+	}
+}
+
+func (j judgement) reason(protocol model.Protocol) string {
+	verb := "blocks"
+	if len(j.Policies) > 1 {
+		verb = "block"
+	}
+	return fmt.Sprintf("%s %s %s from %s to %s at %d/%s", named(policyNames(j.Policies)), verb, j.direction, j.from.name,
+		j.to.name, j.port, protocol)
+}
+
+// hints recognizes policies that were written for the connection before its translation.
+func (w flow) hints(j judgement) (hints []string) {
+	allows := func(v view) bool {
+		return netpol.Decide(j.policies, j.direction, v.connection(w.protocol)).Allowed == netpol.Yes
+	}
+	if j.direction == netpol.Ingress && j.from.isNode() && (w.from.Pod != nil || j.from.node != w.from.node) {
+		hints = append(hints, fmt.Sprintf("the connection is masqueraded, so NetworkPolicies see %s as its source, not "+
+			"the client", j.from.name))
+		if w.from.node == "" {
+			hints[0] += "; externalTrafficPolicy: Local keeps the client's address"
+		}
+	}
+	port, addr := j.view, j.view
+	port.port = w.asked.Port()
+	addr.port, addr.to.End = w.asked.Port(), netpol.End{Addrs: single(w.asked.Addr())}
+	switch {
+	case w.via == "":
+	case allows(port):
+		hints = append(hints, fmt.Sprintf("a rule allows the Service's port %d, but NetworkPolicies see the backend's "+
+			"port %d", w.asked.Port(), j.port))
+	case j.direction == netpol.Egress && allows(addr):
+		hints = append(hints, fmt.Sprintf("a rule allows the Service's address %s, but NetworkPolicies see the "+
+			"backend's address", w.asked.Addr()))
+	}
+	return hints
+}
+
+// record adds a judgement to the report, unless no policy selects the pod. Servers with the same decision share it.
+func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) {
+	if len(j.Policies) == 0 {
+		return
+	}
+	d := explain.PolicyDecision{Step: step, Direction: string(j.direction), From: j.from.name, Port: j.port,
+		Protocol: protocol.String(), Policies: policyNames(j.Policies), Doubts: j.doubts,
+		Verdict: map[netpol.Answer]string{netpol.Yes: explain.PolicyAllowed, netpol.No: explain.PolicyDenied,
+			netpol.Unknown: explain.PolicyUnknown}[j.Allowed]}
+	key := fmt.Sprintf("%#v", d)
+	i, ok := p.index[key]
+	if !ok {
+		for _, policy := range j.Policies {
+			d.Rules = append(d.Rules, netpol.Rules(policy, j.direction)...)
+		}
+		i = len(p.report.Decisions)
+		p.index[key], p.report.Decisions = i, append(p.report.Decisions, d)
+	}
+	if to := &p.report.Decisions[i].To; len(*to) == 0 || (*to)[len(*to)-1] != j.to.name {
+		*to = append(*to, j.to.name)
+	}
+}
+
+func policyNames(policies []model.NetworkPolicy) (names []string) {
+	for _, p := range policies {
+		names = append(names, p.Namespace+"/"+p.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// named writes the names of policies with their kind.
+func named(policies []string) string {
+	if len(policies) == 1 {
+		return "NetworkPolicy " + policies[0]
+	}
+	return "NetworkPolicies " + explain.FirstOf(policies, ", ")
+}

@@ -1,0 +1,318 @@
+package policy
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/inspect/netpol"
+	"minato/internal/model"
+)
+
+// party is a client or a server, as NetworkPolicies know it.
+type party struct {
+	netpol.End
+	name string
+	node string     // empty outside the cluster
+	pod  *model.Pod // nil if it is no pod, or an unknown one
+	host *party     // for a pod with hostNetwork, which counts as its node: the same as an ordinary pod
+}
+
+func (p party) isNode() bool { return p.Pod == nil && p.node != "" }
+
+// Facts finds the parties and policies of one question. It asks the API at most once for each list.
+type Facts struct {
+	world      *cause.Cluster
+	policies   func(namespace string) []model.NetworkPolicy
+	podsIn     func(namespace string) []model.Pod
+	podsOn     func(node string) []model.Pod
+	podsByName func(namespace string) map[string]*model.Pod
+	labels     func(namespace string) netpol.Labels
+	preloaded  map[string]*model.Pod // by "namespace/name"
+}
+
+// NewFacts needs a World with Pods.
+func NewFacts(w *cause.Cluster) *Facts {
+	f := &Facts{world: w, podsIn: remember(w.Pods.In), podsOn: remember(w.Pods.On),
+		preloaded: map[string]*model.Pod{}}
+	f.policies = remember(func(namespace string) []model.NetworkPolicy {
+		if namespace == "" {
+			return nil
+		}
+		return slices.SortedFunc(slices.Values(w.Pods.NetworkPolicies(namespace)),
+			func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) })
+	})
+	f.podsByName = remember(func(namespace string) map[string]*model.Pod {
+		pods, byName := f.podsIn(namespace), map[string]*model.Pod{}
+		for i := range pods {
+			byName[pods[i].Name] = &pods[i]
+		}
+		return byName
+	})
+	f.labels = remember(func(namespace string) netpol.Labels {
+		labels, known := w.Pods.NamespaceLabels(namespace)
+		l := netpol.Labels{Known: map[string]string{netpol.NameLabel: namespace}, Complete: known}
+		maps.Copy(l.Known, labels)
+		if w.Planned && len(l.Known) == 1 { // manifests rarely have their namespaces
+			l.Complete = false
+		}
+		return l
+	})
+	return f
+}
+
+func remember[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | netpol.Labels](
+	find func(string) T) func(string) T {
+	found := map[string]T{}
+	return func(key string) T {
+		v, ok := found[key]
+		if !ok {
+			v = find(key)
+			found[key] = v
+		}
+		return v
+	}
+}
+
+func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+
+// anyAddr returns the range of all addresses of a family.
+func anyAddr(ipv6 bool) netip.Prefix {
+	if ipv6 {
+		return netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+	}
+	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+}
+
+// inside returns the address of a pod or node as a range. The addresses of a planned cluster say nothing.
+func (f *Facts) inside(a netip.Addr, ipv6 bool) netip.Prefix {
+	if f.world.Planned || !a.IsValid() {
+		return anyAddr(ipv6)
+	}
+	return single(a)
+}
+
+// somePod returns a pod of which only the namespace is known.
+func (f *Facts) somePod(name, namespace, node string) party {
+	pod := &netpol.Pod{Namespace: namespace, NamespaceLabels: f.labels(namespace)}
+	return party{End: netpol.End{Pod: pod}, name: name, node: node}
+}
+
+func (f *Facts) ofPod(pod *model.Pod) party {
+	p := f.somePod("pod "+pod.Namespace+"/"+pod.Name, pod.Namespace, pod.Node)
+	p.pod, p.Pod.Labels, p.Pod.Ports = pod, netpol.Labels{Known: pod.Labels, Complete: true}, pod.Ports
+	if pod.HostNetwork {
+		return party{name: p.name + " (hostNetwork)", node: pod.Node, host: &p}
+	}
+	return p
+}
+
+// preload reads the pods of a Service, which are fewer than those of its namespace. s may be nil.
+func (f *Facts) preload(s *model.Service) {
+	if s == nil {
+		return
+	}
+	pods := f.world.Selected(s)
+	for i, p := range pods {
+		f.preloaded[p.Namespace+"/"+p.Name] = &pods[i]
+	}
+}
+
+// podNamed returns the pod NAMESPACE/NAME. Without the right to read it, only its namespace is known.
+func (f *Facts) podNamed(name, node string) party {
+	if pod := f.preloaded[name]; pod != nil {
+		return f.ofPod(pod)
+	}
+	namespace, own, _ := strings.Cut(name, "/")
+	if pod := f.podsByName(namespace)[own]; pod != nil {
+		return f.ofPod(pod)
+	}
+	return f.somePod("pod "+name, namespace, node)
+}
+
+func (f *Facts) nodeAt(name string, a netip.Addr) party {
+	return party{End: netpol.End{Addrs: f.inside(a, a.Is6())}, name: "node " + name, node: name}
+}
+
+func (f *Facts) nodeIn(name string, ipv6 bool) party {
+	return f.inFamily(party{name: "node " + name, node: name}, ipv6)
+}
+
+// podRange returns a node's range of pod addresses in a family.
+func (f *Facts) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
+	if n := f.world.Snapshot.NodeNamed(node); n != nil && !f.world.Planned {
+		for _, cidr := range n.PodCIDRs {
+			if cidr.Addr().Is6() == ipv6 {
+				return cidr, true
+			}
+		}
+	}
+	return netip.Prefix{}, false
+}
+
+// tunnel returns a node with the address that flannel gives to its end of the tunnel.
+func (f *Facts) tunnel(node string, ipv6 bool) (party, bool) {
+	cidr, ok := f.podRange(node, ipv6)
+	return f.nodeAt(node, cidr.Addr()), ok
+}
+
+// client returns the origin of the question. inFamily completes its address.
+func (f *Facts) client(o explain.Origin) (p party) {
+	switch {
+	case o.Pod != nil:
+		return f.ofPod(o.Pod)
+	case o.Kind == explain.FromNode:
+		return party{name: "node " + o.Node, node: o.Node}
+	case o.Kind == explain.FromLAN && o.Addr.IsValid():
+		p.name = o.Addr.String()
+	case o.Kind == explain.FromLAN:
+		p.name = "the LAN"
+	case o.Name != "":
+		p = f.somePod("pod "+o.Name, o.Namespace, o.Node)
+	default:
+		p = f.somePod("any pod in namespace "+o.Namespace, o.Namespace, o.Node)
+	}
+	p.Addrs = single(o.Addr)
+	return p
+}
+
+// inFamily gives a client its address of a family, or the range in which that address lies.
+func (f *Facts) inFamily(p party, ipv6 bool) party {
+	n := f.world.Snapshot.NodeNamed(p.node)
+	cidr, hasRange := f.podRange(p.node, ipv6)
+	switch {
+	case p.pod != nil:
+		p.Addrs = f.inside(p.pod.AddrOf(ipv6), ipv6)
+	case p.isNode() && n != nil:
+		p.Addrs = f.inside(n.Addr(ipv6), ipv6)
+	case p.Addrs.IsValid() && p.Addrs.Addr().Is6() == ipv6:
+	case p.Pod != nil && hasRange:
+		p.Addrs = cidr
+	default:
+		p.Addrs = anyAddr(ipv6)
+	}
+	if p.host != nil {
+		p.host.Addrs = p.Addrs
+	}
+	return p
+}
+
+// server returns the pod, node or machine that has the address of a backend.
+func (f *Facts) server(b explain.Choice) party {
+	a := b.Addr.Addr()
+	p := party{name: a.String()}
+	if n := f.world.Snapshot.LocalNode(a); b.Pod != "" {
+		p = f.podNamed(b.Pod, b.Node)
+	} else if n != nil {
+		p = f.nodeAt(n.Name, a)
+	} else if pod := f.podAt(a, b.Node); pod != nil {
+		p = f.ofPod(pod)
+	} else {
+		p.Addrs = single(a)
+		return p
+	}
+	p.Addrs = f.inside(a, a.Is6())
+	if p.host != nil {
+		p.host.Addrs = p.Addrs
+	}
+	return p
+}
+
+// podAt finds the pod of an endpoint that names none.
+func (f *Facts) podAt(a netip.Addr, node string) *model.Pod {
+	if n := f.world.NodeOfPods(a); n != nil {
+		node = n.Name
+	}
+	if node == "" {
+		return nil
+	}
+	pods := f.podsOn(node)
+	for i := range pods {
+		if pods[i].AddrOf(a.Is6()) == a {
+			return &pods[i]
+		}
+	}
+	return nil
+}
+
+// usualDNS stands for the DNS pods of a cluster that is not known. They are taken to be those of kubeadm.
+func (f *Facts) usualDNS() party {
+	p := f.somePod("the DNS pods", model.DNSService.Namespace, "")
+	p.Pod.Labels = netpol.Labels{Known: map[string]string{"k8s-app": "kube-dns"}}
+	p.Pod.Ports = []model.Port{{Name: "dns", Protocol: model.UDP, Port: 53},
+		{Name: "dns-tcp", Protocol: model.TCP, Port: 53}}
+	p.Addrs = anyAddr(false)
+	return p
+}
+
+// ingressProxies returns the Ingress proxies that may pass a request on. There is at least one.
+func (f *Facts) ingressProxies(r *explain.Result) (all []party) {
+	for _, b := range r.Backends {
+		if b.Verdict == explain.Delivered {
+			all = append(all, f.server(b))
+		}
+	}
+	if len(all) == 0 {
+		for _, name := range r.HTTP.Proxies {
+			all = append(all, f.podNamed(name, ""))
+		}
+	}
+	switch {
+	case len(all) > 0:
+		return all
+	case r.Node != "" && !f.world.Foreign:
+		return []party{{name: "node " + r.Node, node: r.Node}}
+	case r.Gateway != nil:
+		return []party{{End: netpol.End{Pod: &netpol.Pod{}}, name: "the proxy of the Gateway"}}
+	}
+	return []party{{End: netpol.End{Pod: &netpol.Pod{}}, name: "the Ingress controller"}}
+}
+
+// meshes reports the service meshes at the ends of the connection. Their proxies choose backends and apply rules of
+// their own.
+func (p *policyCheck) meshes(client party) {
+	report := func(end party, role string) {
+		if name := end.mesh(); name != "" {
+			p.r.NotChecked.Add(model.UncheckedDetour.Findingf("the service mesh %s, which can route or block the connection: "+
+				"%s is part of it", name, role))
+		}
+	}
+	report(client, "the client")
+	backends := p.r.Backends
+	if p.r.HTTP != nil {
+		backends = slices.Concat(backends, p.r.HTTP.Backends)
+	}
+	for _, b := range backends {
+		report(p.server(b), "a backend")
+	}
+}
+
+// mesh returns the name of the service mesh to which a pod belongs; empty if there is none.
+func (p party) mesh() string {
+	if p.Pod == nil {
+		return ""
+	}
+	if p.pod != nil {
+		sidecars := map[string]string{"istio-proxy": "Istio", "linkerd-proxy": "Linkerd", "kuma-sidecar": "Kuma",
+			"consul-dataplane": "Consul"}
+		for _, c := range p.pod.Containers {
+			if name := sidecars[c]; name != "" {
+				return name
+			}
+		}
+	}
+	label := func(key string) string { return cmp.Or(p.Pod.Labels.Known[key], p.Pod.NamespaceLabels.Known[key]) }
+	inject := p.Pod.Labels.Known["sidecar.istio.io/inject"]
+	switch {
+	case label("istio.io/dataplane-mode") == "ambient",
+		inject == "true", inject == "" && (label("istio-injection") == "enabled" || label("istio.io/rev") != ""):
+		return "Istio"
+	case label("kuma.io/sidecar-injection") == "enabled":
+		return "Kuma"
+	}
+	return ""
+}

@@ -1,0 +1,249 @@
+// Package policy applies NetworkPolicies to an explained connection. Package netpol decides about each flow; this one
+// finds the flows as an engine sees them, and reports where engines differ.
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/inspect/netpol"
+	"minato/internal/model"
+)
+
+// policyCheck applies NetworkPolicies to a finished trace.
+type policyCheck struct {
+	*cause.Cluster
+	*Facts
+	r         *explain.Result
+	protocol  model.Protocol
+	follow    Follow
+	report    explain.PolicyReport
+	index     map[string]int // of report.Decisions, by everything except their servers
+	allowance netpol.Allowance
+	blocked   bool // an earlier step has failed, and has given the verdict
+	supposed  bool // a note has introduced the cluster that enforces NetworkPolicies
+}
+
+// Follow explains another connection of the same client.
+type Follow func(netip.AddrPort, model.Protocol) (*explain.Result, error)
+
+// Apply applies the NetworkPolicies to the queries for DNS, to the connection, and to the hop from the Ingress proxy.
+// The verdict changes only if the cluster enforces them. The backends are pods of services, whose entries may be nil.
+func Apply(c *cause.Cluster, r *explain.Result, protocol model.Protocol, services []*model.Service, follow Follow) {
+	if c.Pods == nil {
+		return
+	}
+	p := policyCheck{Cluster: c, Facts: NewFacts(c), r: r, protocol: protocol, follow: follow,
+		index: map[string]int{}}
+	for _, s := range services {
+		p.preload(s)
+	}
+	client, reached := p.client(r.From), r.Verdict == explain.Delivered || r.HTTP != nil
+	if l := r.Lookup; l != nil && len(l.Steps) > 0 && l.Resolver != "" {
+		p.queries(client)
+	}
+	if reached {
+		p.connection(client)
+		if r.HTTP != nil {
+			p.request(r.HTTP)
+		}
+		p.meshes(client)
+	}
+	if p.Enforced && len(p.OtherPolicies) > 0 && (reached || len(p.report.Decisions) > 0) {
+		r.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
+			strings.Join(p.OtherPolicies, ", ")))
+	}
+	if len(p.report.Decisions) > 0 {
+		p.finish()
+	}
+}
+
+// queries checks the flows to the cluster's DNS. Resolvers try again, so one server that they reach over UDP is enough.
+func (p *policyCheck) queries(client party) {
+	udp := p.toDNS(client, model.UDP)
+	denials := slices.DeleteFunc(slices.Clone(udp), func(d *denial) bool { return d == nil })
+	tcp := slices.DeleteFunc(p.toDNS(client, model.TCP), func(d *denial) bool { return d == nil })
+	switch {
+	case len(denials) == 0 && len(tcp) > 0:
+		p.r.Notef("%sDNS answers that are too large for UDP may fail: %s", p.hypothesis(), tcp[0].reason)
+		return
+	case len(denials) == 0:
+		return
+	case len(denials) < len(udp):
+		p.r.Notef("%ssome DNS queries have to be repeated: %s", p.hypothesis(), denials[0].reason)
+	default:
+		if p.Enforced && p.r.Verdict != explain.Delivered {
+			p.r.Notef("with DNS, the verdict would be %s", p.r.Headline())
+		}
+		p.block(explain.NoSuchName, "the client cannot reach the cluster's DNS: "+denials[0].reason)
+	}
+	p.allow(append(denials, tcp...))
+}
+
+// toDNS judges the flow to each server of the cluster's DNS.
+func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*denial) {
+	s := p.Snapshot.Service(p.DNS)
+	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.Planned {
+		w := flow{from: p.inFamily(from, false), to: p.usualDNS(), port: 53, protocol: protocol}
+		return []*denial{p.judge(explain.StepDNS, w)}
+	}
+	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNS.Namespace)) == 0 {
+		return nil // the usual case, which needs no list of pods
+	}
+	p.preload(s)
+	r, err := p.follow(netip.AddrPortFrom(s.ClusterIPs[0], 53), protocol)
+	if err != nil {
+		return nil
+	}
+	for _, b := range r.Backends {
+		if b.Verdict == explain.Delivered {
+			denials = append(denials, p.judge(explain.StepDNS, p.flowTo(from, r, b, protocol)))
+		}
+	}
+	return denials
+}
+
+// connection checks the flows from the client to each backend.
+func (p *policyCheck) connection(client party) {
+	p.backends(p.r.Backends, explain.Dropped, "", func(b explain.Choice) []*denial {
+		if b.PassesOn && p.Enforced {
+			p.r.Uncheckedf("NetworkPolicies behind an endpoint that is the address of another Service")
+		}
+		return []*denial{p.judge(explain.StepConnection, p.flowTo(client, p.r, b, p.protocol))}
+	})
+}
+
+// request checks the flows from each Ingress proxy to each backend of the route.
+func (p *policyCheck) request(q *explain.Request) {
+	proxies := p.ingressProxies(p.r)
+	p.backends(q.Backends, explain.Refused, p.r.Proxy()+" cannot reach its backends, and answers 502 or 504: ",
+		func(b explain.Choice) (denials []*denial) {
+			for _, proxy := range proxies {
+				denials = append(denials, p.judge(explain.StepProxy, p.flowTo(proxy, &explain.Result{}, b, p.protocol)))
+			}
+			return denials
+		})
+}
+
+// backends marks the backends that no client can reach, and changes the verdict if none is left. judge returns an entry
+// for each client, nil if its connection is not denied.
+func (p *policyCheck) backends(all []explain.Choice, failure explain.Verdict, prefix string,
+	judge func(explain.Choice) []*denial) {
+	var reason string
+	open := false
+	for i, b := range all {
+		if b.Verdict != explain.Delivered || b.Addr.Port() == 0 {
+			continue
+		}
+		denials := judge(b)
+		passes := slices.Contains(denials, nil)
+		open = open || passes
+		if denials = slices.DeleteFunc(denials, func(d *denial) bool { return d == nil }); len(denials) == 0 {
+			continue
+		}
+		p.allow(denials)
+		if reason == "" {
+			reason = denials[0].reason
+		}
+		if !passes && p.Enforced {
+			all[i].Verdict, all[i].Beyond = explain.Dropped, "blocked by "+denials[0].by
+		}
+	}
+	switch {
+	case reason == "":
+	case !open:
+		p.block(failure, prefix+reason)
+	case p.Enforced && p.r.Verdict == explain.Delivered && p.r.Doubt == "":
+		p.r.Doubt = reason
+	default:
+		p.r.Notef("%sonly some connections arrive: %s", p.hypothesis(), reason)
+	}
+}
+
+// block ends the connection, unless an earlier step has done so or the cluster does not enforce NetworkPolicies.
+func (p *policyCheck) block(v explain.Verdict, reason string) {
+	switch {
+	case p.blocked:
+		p.r.Notef("%sthe next step fails too: %s", p.hypothesis(), reason)
+	case p.Enforced:
+		p.r.End(v, "%s", reason)
+	default:
+		p.r.Notef("%sthe verdict is %s: %s", p.hypothesis(), v, reason)
+	}
+	p.blocked = true
+}
+
+// hypothesis begins a sentence that is true only in a cluster that enforces NetworkPolicies.
+func (p *policyCheck) hypothesis() string {
+	switch {
+	case p.Enforced:
+		return ""
+	case p.supposed:
+		return "in such a cluster, "
+	}
+	p.supposed = true
+	return "minato does not enforce NetworkPolicies; in a cluster that does, "
+}
+
+func (p *policyCheck) allow(denials []*denial) {
+	for _, d := range denials {
+		for _, j := range d.judgements {
+			for _, c := range j.needed {
+				p.allowance.Add(j.direction, c, netpol.Decide(j.policies, j.direction, c))
+			}
+		}
+		for _, hint := range d.hints {
+			if !slices.Contains(p.r.Notes, hint) {
+				p.r.Notef("%s", hint)
+			}
+		}
+	}
+}
+
+// finish adds the decisions to the result, with the assumptions behind them.
+func (p *policyCheck) finish() {
+	p.report.Enforced, p.report.Allow = p.Enforced, p.allowance.YAML()
+	p.r.NetworkPolicies = &p.report
+	if p.report.Allow != "" {
+		p.r.Advise("to allow the connection%s, apply the YAML below",
+			map[bool]string{false: " in such a cluster"}[p.Enforced])
+	}
+	if !p.Enforced {
+		if p.report.Allow == "" && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.Unknown) {
+			p.r.Notef("%sthey may block this connection", p.hypothesis())
+		}
+		return
+	}
+	for _, d := range p.report.Decisions {
+		if d.Unknown() && len(d.Doubts) == 0 {
+			p.r.Uncheckedf("%s: %s", named(d.Policies), p.missing(d))
+			if d.Step == explain.StepConnection && p.r.From.Assumed {
+				p.r.Doubt = cmp.Or(p.r.Doubt, named(d.Policies)+" may block some clients")
+			}
+		}
+		for _, doubt := range d.Doubts {
+			p.r.Uncheckedf("%s", doubt)
+		}
+	}
+	if slices.ContainsFunc(p.report.Decisions,
+		func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }) {
+		p.r.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. Some engines drop a blocked " +
+			"connection, and others refuse it")
+	}
+}
+
+// missing says which facts an unknown decision needs.
+func (p *policyCheck) missing(d explain.PolicyDecision) string {
+	switch from := p.r.From; {
+	case d.Step != explain.StepProxy && from.Assumed:
+		return fmt.Sprintf("the result depends on the client pod; name one with --from pod/%s/NAME", from.Namespace)
+	case d.Step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():
+		return "the result depends on the client's address; give it with --from ADDRESS"
+	}
+	return "the result depends on labels or addresses that are not known here"
+}

@@ -1,0 +1,164 @@
+package printer
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// probe prints the steps of a probe, and the verdict that it has replaced.
+func (p printer) probe(probe *explain.Probe) {
+	if probe == nil || probe.Error != "" {
+		return
+	}
+	p.line("probe", "from %s", probe.From)
+	for _, s := range probe.Steps {
+		line := s.Step + " " + s.Target + place(s.Pod, s.Node) + ": " + s.Outcome
+		if s.Detail != "" {
+			line += ", " + s.Detail
+		}
+		if s.Differs {
+			line += " (differs from the calculation)"
+		}
+		p.line("", "%s", line)
+	}
+	if probe.Calculated != "" {
+		p.line("calculated", "%s", strings.TrimSuffix(string(probe.Calculated)+": "+probe.CalculatedReason, ": "))
+	}
+}
+
+// routing prints the entry nodes with their peers, and the reasons of the other nodes.
+func (p printer) routing(r *explain.Result) {
+	if r.BGP == nil {
+		return
+	}
+	var lines, others []string
+	switch n := len(r.BGP.Usable()); {
+	case r.BGP.OnLAN && n > 0:
+		lines = []string{"clients on the LAN get to " + r.Node + ", as shown below; for others, the router chooses among:"}
+	case n > 1:
+		lines = []string{fmt.Sprintf("the router chooses among %d nodes; the lines below are for %s", n, r.Node)}
+	}
+	for _, e := range r.BGP.Entries {
+		lines = append(lines, entryText(e))
+	}
+	for _, n := range r.BGP.NotBy {
+		others = append(others, n.Node+": "+n.Reason)
+	}
+	p.lines("bgp", shortened(lines))
+	p.lines("no route", shortened(others))
+}
+
+func shortened(lines []string) []string {
+	if more := len(lines) - explain.MaxLines; more > 1 {
+		return append(lines[:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))
+	}
+	return lines
+}
+
+func entryText(e explain.Entry) string {
+	var peers []string
+	for _, s := range e.Sessions {
+		text := s.Peer + " (" + s.Address
+		if s.State != explain.SessionUnknown {
+			text += strings.TrimSuffix(", session "+string(s.State)+": "+s.Reason, ": ")
+		}
+		peers = append(peers, text+")")
+	}
+	text := e.Node + " to " + strings.Join(peers, ", ")
+	if e.Draining {
+		text += "; it will soon withdraw the route"
+	}
+	return text
+}
+
+// gateway prints the way up to the listener.
+func (p printer) gateway(g *explain.GatewayPath) {
+	if g != nil && g.Name != "" {
+		p.line("gateway", "%s%s%s", g.Name, model.Prefixed(", class ", g.Class), model.Prefixed(" of ", g.Controller))
+	}
+	if g != nil && g.Listener != "" {
+		p.line("listener", "%s", g.ListenerText)
+	}
+}
+
+// rule prints what the rule of a Gateway does, and the routes that it lacks.
+func (p printer) rule(g *explain.GatewayPath) {
+	if g == nil {
+		return
+	}
+	p.lines("filters", g.Filters)
+	for i, s := range g.Shares {
+		if len(g.Shares) > 1 {
+			p.line(first(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend, model.Prefixed(": ", s.Problem))
+		}
+	}
+	p.lines("reported", g.Reported)
+	for i, n := range g.NotAttached[:min(len(g.NotAttached), explain.MaxLines)] {
+		p.line(first(i, "not attached"), "%s: %s", n.Route, n.Reason)
+	}
+	if more := len(g.NotAttached) - explain.MaxLines; more > 0 {
+		p.line("", "and %d more (-o json lists all)", more)
+	}
+}
+
+// decisions describes the decisions. Those about DNS appear only if a policy may block it, and only for UDP.
+func decisions(r *explain.PolicyReport) (lines []string) {
+	if r == nil {
+		return nil
+	}
+	const most = 8
+	shown := slices.DeleteFunc(slices.Clone(r.Decisions), func(d explain.PolicyDecision) bool {
+		return d.Verdict == explain.PolicyAllowed && (d.Step == explain.StepDNS || len(r.Decisions) > most) ||
+			d.Step == explain.StepDNS && d.Protocol != "udp"
+	})
+	for i, d := range shown {
+		if i == most {
+			return append(lines, fmt.Sprintf("and %d more (-o json lists all)", len(shown)-i))
+		}
+		lines = append(lines, d.String())
+	}
+	return lines
+}
+
+// lookup prints the steps of the search path if more than one was needed.
+func (p printer) lookup(l *explain.Lookup) {
+	if len(l.Steps) == 0 {
+		p.line("name", "%s", l.Name)
+		return
+	}
+	if last := len(l.Steps) - 1; len(l.Addrs) > 0 && last == 0 {
+		p.line("name", "%s", l)
+		return
+	}
+	p.line("name", "%s, %s", l.Name, l.Resolver)
+	for i, s := range l.Steps {
+		p.line(first(i, "asked"), "%s: %s", s.Name, s.Answer)
+	}
+}
+
+func (p printer) request(q *explain.Request, g *explain.GatewayPath) {
+	if q.Certificate != "" {
+		p.line("tls", "%s", q.Certificate)
+	}
+	if q.Route != "" {
+		p.line("route", "%s", q.Route)
+	}
+	p.rule(g)
+	others := q.Others
+	if more := len(others) - explain.MaxLines; g != nil && more > 0 { // thousands of routes may share a host
+		others = append(others[:explain.MaxLines:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))
+	}
+	p.lines("not used", others)
+	p.backends("backends", q.Backends, q.LeftOut)
+}
+
+func service(r explain.Result) string {
+	if r.Kind == "" {
+		return r.Service
+	}
+	return r.Service + ", its " + r.Kind + model.Prefixed(", port ", r.Port)
+}

@@ -1,0 +1,153 @@
+// Package question reads the source and the destination of an explain.Query, with names as kubectl writes them.
+package question
+
+import (
+	"cmp"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+)
+
+// reader looks up the objects that a question names.
+type reader struct{ *cause.Cluster }
+
+// Read returns where the connection of a question starts, and where it goes.
+func Read(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.Destination, err error) {
+	q.Namespace = cmp.Or(q.Namespace, "default")
+	if to, err = (reader{c}).destination(q); err == nil {
+		from, err = reader{c}.origin(q)
+	}
+	return from, to, err
+}
+
+// kinds has the plural and the short name of each kind.
+var kinds = map[string][2]string{
+	"Service": {"services", "svc"}, "Ingress": {"ingresses", "ing"}, "Pod": {"pods", "po"}, "Node": {"nodes", "no"},
+	"Deployment": {"deployments", "deploy"}, "StatefulSet": {"statefulsets", "sts"}, "DaemonSet": {"daemonsets", "ds"},
+	"ReplicaSet": {"replicasets", "rs"}, "ReplicationController": {"replicationcontrollers", "rc"},
+	"Job": {"jobs", "job"}, "CronJob": {"cronjobs", "cj"},
+	model.KindGateway: {"gateways", "gtw"}, model.KindHTTPRoute: {"httproutes", "httproute"},
+	model.KindGRPCRoute: {"grpcroutes", "grpcroute"}, model.KindTLSRoute: {"tlsroutes", "tlsroute"},
+	model.KindTCPRoute: {"tcproutes", "tcproute"}, model.KindUDPRoute: {"udproutes", "udproute"},
+}
+
+// kindOf splits KIND/REST. The kind may have any case and an API group. It is empty if the text has another form.
+func kindOf(text string) (kind, rest string) {
+	written, rest, _ := strings.Cut(text, "/")
+	written, group, _ := strings.Cut(strings.ToLower(written), ".")
+	if rest == "" || !slices.Contains([]string{"", "apps", "batch", "networking.k8s.io", model.GatewayGroup}, group) {
+		return "", ""
+	}
+	for kind, names := range kinds {
+		if written == strings.ToLower(kind) || slices.Contains(names[:], written) {
+			return kind, rest
+		}
+	}
+	return "", ""
+}
+
+func isWorkload(kind string) bool {
+	return !slices.Contains([]string{"", "Service", "Ingress", "Pod", "Node"}, kind) &&
+		!slices.Contains(gatewayKinds, kind)
+}
+
+// inNamespace reads NAME or NAMESPACE/NAME.
+func inNamespace(text, namespace string) model.ObjectName {
+	if strings.Contains(text, "/") {
+		return explain.ObjectName(text)
+	}
+	return model.ObjectName{Namespace: namespace, Name: text}
+}
+
+// podOf returns a pod that has an address: the one with a name, or one of a workload, if possible a ready one.
+func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) {
+	found := false
+	switch {
+	case w.Pods == nil:
+	case kind == "Pod":
+		p, found = w.Pods.Pod(n.Namespace, n.Name)
+	default:
+		unfit := func(p model.Pod) bool { return !p.Addr.IsValid() || p.Trouble != "" }
+		for _, other := range w.Pods.In(n.Namespace) {
+			if ownedBy(other, kind, n.Name) && (!found || unfit(p) && !unfit(other)) {
+				p, found = other, true
+			}
+		}
+	}
+	if !found && w.Planned && w.Pods != nil {
+		for _, other := range w.Pods.On(w.SomeNode().Name) { // the pods of manifests are all on one node
+			if kind == "Pod" && other.Name == n.Name || ownedBy(other, kind, n.Name) {
+				return p, explain.Questionf("%s %s is in namespace %s, not in %s; add -n %[3]s", kind, n.Name, other.Namespace,
+					n.Namespace)
+			}
+		}
+	}
+	switch {
+	case !found && kind == "Pod":
+		return p, explain.Questionf("there is no pod %s: `kubectl get pods -n %s` shows all pods", n, n.Namespace)
+	case !found:
+		return p, explain.Questionf("there is no pod of %s %s: `kubectl get pods -n %s` shows all pods", kind, n, n.Namespace)
+	case !p.Addr.IsValid():
+		return p, explain.Questionf("pod %s/%s has no address yet: `kubectl -n %[1]s describe pod %[2]s` says what it "+
+			"waits for",
+			p.Namespace, p.Name)
+	}
+	return p, nil
+}
+
+// ownedBy reports whether a workload has made a pod. A CronJob names its Jobs after itself and a number.
+func ownedBy(p model.Pod, kind, name string) bool {
+	run, ofJob := strings.CutPrefix(p.Owner, "Job "+name+"-")
+	return p.Owner == kind+" "+name || kind == "CronJob" && ofJob && strings.Trim(run, "0123456789") == "" ||
+		kind == "ReplicaSet" && strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-")
+}
+
+// urlOf returns a URL for the first path of an Ingress.
+func (w reader) urlOf(n model.IngressName) (string, error) {
+	i := w.Snapshot.Ingress(n)
+	if i == nil {
+		return "", explain.Questionf("there is no Ingress %s: `kubectl get ingresses -A` lists all Ingresses", n)
+	}
+	u := url.URL{Scheme: "http", Path: "/"}
+	if len(i.TLS) > 0 {
+		u.Scheme = "https"
+	}
+	if len(i.Rules) > 0 {
+		if u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1); len(i.Rules[0].Paths) > 0 {
+			u.Path = i.Rules[0].Paths[0].Path
+		}
+		if at := strings.IndexAny(u.Path, "([*$"); at >= 0 && i.Regex {
+			u.Path = strings.TrimSuffix(u.Path[:at], ".")
+		}
+	}
+	if len(i.Addrs) > 0 {
+		port := map[string]uint16{"http": 80, "https": 443}[u.Scheme]
+		u.Host = cmp.Or(u.Host, netip.AddrPortFrom(i.Addrs[0], port).String())
+	}
+	u.Host = cmp.Or(u.Host, "any.invalid")
+	return u.String(), nil
+}
+
+// Namespaces returns the namespaces that a question may be about, beside Query.Namespace. An account without rights for
+// the whole cluster can try them.
+func Namespaces(q explain.Query) (all []string) {
+	for _, text := range []string{q.From, q.To} {
+		text, _, _ = strings.Cut(text, "=")
+		if _, rest := kindOf(text); strings.Contains(rest, "/") {
+			all = append(all, explain.ObjectName(rest).Namespace)
+		}
+	}
+	d, _ := reader{cause.New(explain.World{Snapshot: model.Empty()})}.destination(q) // Explain reports the error
+	if labels := strings.Split(strings.TrimSuffix(d.Name, "."), "."); len(labels) > 1 {
+		if at := slices.Index(labels, "svc"); at > 0 {
+			return append(all, labels[at-1])
+		}
+		all = append(all, labels[len(labels)-1])
+	}
+	return all
+}

@@ -1,0 +1,236 @@
+package trace
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+)
+
+// toGateway starts at the Gateway that the question names, or that its host means. It returns false if the connection
+// must be followed from its name or address.
+func (t approach) toGateway() (done bool, err error) {
+	a := t.Gateways()
+	if t.to.Route != nil && (t.to.Gateway == nil || !t.to.Gateway.Served) {
+		return t.toOrphans(), nil
+	}
+	if g := t.to.Gateway; g != nil {
+		return true, t.enterGateway(g)
+	}
+	// With minato's own DNS at hand, the look-up decides. Other names than URLs and those from outside may be Services.
+	if !t.Foreign || t.to.Ingress != nil || t.to.Name == "" || t.inCluster() ||
+		t.to.URL == nil && t.from.Kind != explain.FromLAN {
+		return false, nil
+	}
+	least := cause.FitsName
+	if t.Planned && t.from.Kind == explain.FromLAN {
+		least = cause.FitsAnyHost
+	}
+	meant, resolved := a.ByHost(t.to, least), a.At(t.to.Host())
+	if len(resolved) == 0 && t.Resolve != nil && t.from.Kind == explain.FromLAN && len(meant) > 0 {
+		addrs, _ := t.Resolve(t.to.Host()) // leadsToGateway reports a name without an address
+		for _, addr := range addrs {
+			resolved = append(resolved, a.At(addr.String())...)
+		}
+	}
+	resolved = a.Ranked(resolved, t.to, cause.FitsNot)
+	switch {
+	case len(resolved) > 0 && (a.Fit(resolved[0], t.to) >= cause.FitsRoute || !t.hasIngress(t.to)):
+		return true, t.enterGateway(resolved[0])
+	case t.hasIngress(t.to):
+		return false, nil
+	case len(meant) > 0 && meant[0].Served:
+		return true, t.enterGateway(meant[0])
+	}
+	return t.toOrphans(), nil
+}
+
+// inCluster reports whether the destination has a name that only the cluster's DNS can answer for.
+func (t approach) inCluster() bool {
+	return strings.HasSuffix(t.to.Host(), "."+t.Zone.Domain) || strings.HasSuffix(t.to.Host(), ".svc")
+}
+
+// nameToGateway continues at a Gateway if the name has no address, and a route has it.
+func (t approach) nameToGateway() error {
+	unasked := t.r.Lookup.Resolver != "" && len(t.r.Lookup.Steps) == 0 // the client cannot reach its DNS
+	if t.r.Verdict != explain.NoSuchName || t.r.Service != "" || unasked || t.inCluster() {
+		return nil
+	}
+	least := cause.FitsName
+	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") {
+		least = cause.FitsAnyHost
+	}
+	meant, before := t.Gateways().ByHost(t.to, least), *t.r
+	t.r.Verdict, t.r.Reason, t.r.Advice = "", "", nil
+	if len(meant) > 0 && meant[0].Served {
+		return t.enterGateway(meant[0])
+	}
+	if len(meant) > 0 && meant[0].Controller != "" {
+		*t.r = before
+		t.r.NoName("DNS has no address for %s, and minato serves no route for it", t.to.Host())
+		t.r.Advice = []string{fmt.Sprintf("a route for %s names %s, and %s", t.to.Host(), meant[0].Ref,
+			cause.AskOther(meant[0]))}
+	} else if !t.toOrphans() {
+		*t.r = before
+	}
+	return nil
+}
+
+// enterGateway follows a connection that is taken to arrive at a Gateway.
+func (t approach) enterGateway(g *model.Gateway) error {
+	a, port := t.Gateways(), explain.Number(t.to.Port)
+	t.to.Gateway = g
+	if t.to.Guessed && len(cause.ListenersAt(g, port, model.TCP)) == 0 && len(cause.ListenersAt(g, port, model.UDP)) > 0 {
+		t.to.Protocol, t.r.Protocol = model.UDP, model.UDP.String()
+	}
+	if port == 0 {
+		return explain.Questionf("give the number of a port: %s has the listeners %s", g.Ref, cause.ListenerList(g))
+	}
+	front := a.Front(g)
+	l := a.ListenerFor(g, port, t.to.Protocol, t.to.Host())
+	byKernel := l != nil && !l.Protocol.Proxied()
+	if a.Own(g) && front != nil && len(front.LoadBalancerAddrs) > 0 && !t.Planned && (!t.Foreign || byKernel) {
+		addr := t.Pick(t.from.Origin, front.LoadBalancerAddrs)
+		if t.to.Name != "" {
+			t.r.Notef("DNS outside the cluster answers for %s: here it is taken to give %s, the address of %s",
+				t.to.Host(), addr, g.Ref)
+		}
+		return t.address(addr)
+	}
+	t.r.Verdict = explain.Delivered
+	t.followGateway(g, port)
+	if t.r.Verdict == explain.Delivered && !t.Planned {
+		t.leadsToGateway(g, front)
+	}
+	return nil
+}
+
+// leadsToGateway checks the way to a Gateway that the connection was not followed to. front may be nil.
+func (t approach) leadsToGateway(g *model.Gateway, front *model.Service) {
+	a, host := t.Gateways(), t.to.Host()
+	addresses := a.Addresses(g)
+	if why, advice := a.Addressless(g); why != "" {
+		t.r.Advice = append(t.r.Advice, advice...)
+		if t.r.Doubt = cmp.Or(t.r.Doubt, fmt.Sprintf("%s has no address: %s", g.Ref, why)); !t.Foreign {
+			t.r.Drop("%s has no address: %s", g.Ref, why)
+			return
+		}
+	}
+	if t.r.HTTP != nil && front != nil && !t.proxy().proxies(front) {
+		return
+	}
+	t.r.Uncheckedf("the way from the client to %s: DNS, load balancer and firewalls", g.Ref)
+	if t.to.Name == "" || t.Resolve == nil || t.from.Kind != explain.FromLAN || len(addresses) == 0 {
+		return
+	}
+	_, notAddr := netip.ParseAddr(addresses[0])
+	switch addrs, err := t.Resolve(host); {
+	case err != nil:
+	case len(addrs) == 0:
+		t.r.Doubt = cmp.Or(t.r.Doubt, fmt.Sprintf("DNS has no address for %s on this machine", host))
+		t.r.Advise("point %s at %s, in DNS or in /etc/hosts", host, addresses[0])
+	case notAddr == nil &&
+		!slices.ContainsFunc(addrs, func(addr netip.Addr) bool { return slices.Contains(addresses, addr.String()) }):
+		t.r.Notef("%s is %s on this machine, but %s has the address %s", host, explain.Few(addrs), g.Ref,
+			strings.Join(addresses, ", "))
+	}
+}
+
+// throughGateway follows a connection on if the Service that has it belongs to a Gateway, and reports whether it does.
+func (t approach) throughGateway(s *model.Service, f model.Frontend) bool {
+	a := t.Gateways()
+	i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Name == f.PortName && p.Protocol == f.Protocol })
+	all := a.Behind(s)
+	if len(all) == 0 || i < 0 {
+		return false
+	}
+	to := t.to
+	to.Port = fmt.Sprint(s.Ports[i].Port)
+	g := t.chooseGateway(all, to)
+	if t.Ingresses().IsFront(s) && a.Fit(g, to) < cause.FitsRoute && t.hasIngress(to) { // one program serves both APIs
+		return false
+	}
+	port := s.Ports[i].Port
+	if target := explain.Number(s.Ports[i].TargetPort); !a.Own(g) && len(cause.ListenersAt(g, port, f.Protocol)) == 0 {
+		// The listeners of some implementations have the ports of their pods, which the Service may give by name.
+		for b := range s.Backends(f.PortName, f.Protocol) {
+			target = b.Addr.Port()
+		}
+		if len(cause.ListenersAt(g, target, f.Protocol)) == 0 && to.URL == nil {
+			return false
+		} else if len(cause.ListenersAt(g, target, f.Protocol)) > 0 {
+			port = target
+		}
+	}
+	t.followGateway(g, port)
+	return true
+}
+
+func (t approach) chooseGateway(all []*model.Gateway, to explain.Destination) *model.Gateway {
+	if slices.Contains(all, t.to.Gateway) {
+		return t.to.Gateway
+	}
+	return t.Gateways().Ranked(all, to, cause.FitsNot)[0]
+}
+
+// besideService explains an address of a Gateway at which no Service has the port.
+func (t approach) besideService() (done bool) {
+	a, at := t.Gateways(), t.r.Addr
+	all, s := a.At(at.Addr().String()), t.Owner(at.Addr())
+	if s != nil {
+		all = a.Behind(s)
+	}
+	if len(all) == 0 || t.hops > 0 {
+		return false
+	}
+	g := t.chooseGateway(all, t.to)
+	listens := len(cause.ListenersAt(g, at.Port(), t.to.Protocol)) > 0
+	switch {
+	case s == nil && !listens && t.Snapshot.LocalNode(at.Addr()) != nil:
+		return false
+	case s == nil: // a load balancer outside the cluster, or proxies in the network of the nodes
+		t.r.Verdict = explain.Delivered
+		t.followGateway(g, at.Port())
+		t.r.Uncheckedf("the way from the client to %s: no Service has its address", g.Ref)
+		return true
+	}
+	unserved(t).explain()
+	if t.r.Verdict == explain.Delivered {
+		return true
+	}
+	asked := *t.r
+	t.r.Verdict, t.r.Advice = explain.Delivered, nil
+	if t.followGateway(g, at.Port()); t.r.Gateway.Serves {
+		t.r.Reason, t.r.Advice, t.r.HTTP = asked.Reason, asked.Advice, nil
+	}
+	t.r.Verdict = asked.Verdict // no program gets the connection, so none can refuse it
+	return true
+}
+
+// noteOtherRoutes notes the Gateways and Ingresses that have the host too, and that the connection does not go to.
+func (t approach) noteOtherRoutes() {
+	a := t.Gateways()
+	if t.r.Gateway == nil && t.r.HTTP == nil && t.r.Service != "" || a.All.Gateways.Len() == 0 {
+		return
+	}
+	for i, g := range a.ByHost(t.to, cause.FitsRoute) {
+		if i < explain.MaxAdvice && (t.r.Gateway == nil || t.r.Gateway.Name != g.Ref.ObjectName.String()) {
+			at := strings.Join(a.Addresses(g), ", ")
+			t.r.Notef("%s has a route for %s too%s, and the address of the name decides: "+
+				"`minato explain gateway/%s=URL` asks it", g.Ref, t.to.Host(), model.Prefixed(", at ", at), g.Ref.ObjectName)
+		}
+	}
+	if t.r.Gateway != nil && t.hasIngress(t.to) {
+		t.r.Notef("an Ingress has rules for %s too, and the address of the name decides", t.to.Host())
+	}
+}
+
+// hasIngress reports whether an Ingress has rules for the host of a URL.
+func (t approach) hasIngress(to explain.Destination) bool {
+	return len(t.Ingresses().ClassesWith(to)) > 0
+}

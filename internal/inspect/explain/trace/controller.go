@@ -1,0 +1,214 @@
+package trace
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// requestTo follows a request on if the pod that gets it belongs to an Ingress controller.
+func (t proxy) requestTo(p model.Pod) {
+	for s := range t.Snapshot.ServicesIn(p.Namespace) {
+		if t.Foreign && t.to.URL != nil && s.Selector != "" && p.Matches(s.Selector) && t.Ingresses().IsFront(s) {
+			t.followRequest()
+			return
+		}
+	}
+}
+
+// noController ends a request at a port where nothing listens, if it is meant for an Ingress that nothing serves. It
+// returns false for other connections.
+func (t proxy) noController() bool {
+	if !t.Foreign || t.to.URL == nil || t.to.URL.Port() != "" {
+		return false
+	}
+	e := t.Routes("").Explain(t.to.URL.Hostname(), t.to.URL.EscapedPath(), t.to.TLS())
+	if e.Rule == nil {
+		return false
+	}
+	why, advice, _ := t.Ingresses().Unclaimed(t.Snapshot.Ingress(e.Rule.Source.ObjectName))
+	if why != "" {
+		t.r.Refuse("nothing serves Ingress %s at this address: %s", e.Rule.Source.ObjectName, why)
+		t.r.Advice = append(t.r.Advice, advice...)
+	}
+	return why != ""
+}
+
+// endUnclaimed ends a request for an Ingress that minato does not serve, and no other controller either. It returns
+// false for other connections.
+func (t proxy) endUnclaimed() bool {
+	if t.Foreign || t.to.Ingress == nil {
+		return false
+	}
+	why, advice, certain := t.Ingresses().Unclaimed(t.to.Ingress)
+	if certain {
+		t.r.Refuse("nothing serves Ingress %s: %s", t.to.Ingress.Name, why)
+		t.r.Advice = advice
+	}
+	return certain
+}
+
+// controller checks the way to the controller that has a route. It returns false if the explanation has ended.
+func (t proxy) controller(r *table.Rule) bool {
+	i := t.Snapshot.Ingress(r.Source.ObjectName)
+	if why, advice, certain := t.Ingresses().Unclaimed(i); certain {
+		t.r.Refuse("nothing serves Ingress %s: %s", i.Name, why)
+		t.r.Advice = append(t.r.Advice, advice...)
+		t.r.Uncheckedf("whether a controller serves it all the same, without writing its status")
+		return false
+	} else if why != "" {
+		t.r.Doubt = fmt.Sprintf("Ingress %s may not be served: %s", i.Name, why)
+		t.r.Advice = append(t.r.Advice, advice...)
+	}
+	t.r.NotChecked.Add(t.Ingresses().UnreadFor(i)...)
+	if r.Host == "" && strings.HasPrefix(t.Classes[i.Class].Controller, "nginx.org/") {
+		t.r.Doubt = cmp.Or(t.r.Doubt, "the controller of nginx.org rejects an Ingress with a rule that has no host")
+		t.r.Advise("add a host to each rule of Ingress %s", i.Name)
+	}
+	if len(i.Ignored) > 0 {
+		t.r.Doubt = cmp.Or(t.r.Doubt, fmt.Sprintf("the controller %s is not ingress-nginx, and probably ignores %s",
+			t.Classes[i.Class].Controller, strings.Join(i.Ignored, ", ")))
+		t.r.Advise("use the annotations of that controller")
+	}
+	var front *model.Service
+	for s := range t.Snapshot.Services() {
+		if t.Ingresses().Fronts(s, i) && (front == nil || cause.SharesAddress(s, i)) {
+			front = s
+		}
+	}
+	if t.doubtAddress(i, front); front != nil && !t.proxies(front) {
+		return false
+	}
+	if t.r.Addr.Port() == 0 {
+		t.hostLeadsTo(i, front)
+	}
+	return true
+}
+
+// proxies records the pods of a controller. It ends the explanation and returns false if none is ready.
+func (t proxy) proxies(front *model.Service) (ready bool) {
+	for b := range front.AllBackends() {
+		ready = ready || b.Ready && (b.Target != "" || front.GatewayUID != "") // the proxies of `minato up` are no pods
+		if b.Ready && b.Target != "" && !slices.Contains(t.r.HTTP.Proxies, b.Target) {
+			t.r.HTTP.Proxies = append(t.r.HTTP.Proxies, b.Target)
+		}
+	}
+	if !ready {
+		who := "the Ingress controller"
+		if t.r.Gateway != nil {
+			who, t.r.HTTP.Backends, t.parts = t.r.Proxy(), nil, nil
+		}
+		t.r.Refuse("%s has no ready pod behind Service %s", who, front.Name)
+		t.Diagnose(front, nil, t.EndpointsOf(front, t.r), t.r)
+	}
+	return ready
+}
+
+// hostLeadsTo compares the address of the URL with that of the controller. front may be nil.
+func (t proxy) hostLeadsTo(i *model.Ingress, front *model.Service) {
+	if t.Planned {
+		return
+	}
+	host := t.to.URL.Hostname()
+	t.r.Uncheckedf("the way from the client to the Ingress controller: DNS for %s, load balancer and firewalls", host)
+	if front != nil && len(front.LoadBalancerAddrs)+len(front.LoadBalancerHosts) == 0 && t.from.Kind == explain.FromLAN {
+		p := front.Ports[slices.IndexFunc(front.Ports, func(p model.Port) bool { return p.Port == 80 })]
+		pods, _ := t.Pods.Selected(front.Name.Namespace, front.Selector)
+		onNodes := func(p model.Pod) bool { return p.HostNetwork || len(p.HostPorts) > 0 }
+		external := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
+		if t.to.URL.Port() == "" && !slices.ContainsFunc(pods, onNodes) && !slices.ContainsFunc(front.Frontends, external) {
+			t.r.Doubt = fmt.Sprintf("Service %s of the controller has no load balancer address, so it answers only at "+
+				"NodePorts, not at ports 80 and 443", front.Name)
+			t.r.Advise("use http://%s:%d, or give that Service an address", host, p.NodePort)
+		}
+	}
+	if t.to.Name == "" || t.Resolve == nil || t.from.Kind != explain.FromLAN {
+		return
+	}
+	switch addrs, err := t.Resolve(host); {
+	case err != nil:
+	case len(addrs) == 0:
+		t.r.Doubt = cmp.Or(t.r.Doubt, fmt.Sprintf("DNS has no address for %s on this machine", host))
+		t.r.Advise("point %s at the address of the Ingress, in DNS or in /etc/hosts", host)
+	case len(i.Addrs) > 0 && !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(i.Addrs, a) }):
+		t.r.Notef("%s is %s on this machine, but the Ingress has the address %s", host, explain.Few(addrs),
+			explain.Few(i.Addrs))
+	}
+}
+
+// rivals names the Ingresses that lose the host and path of a route to an older one.
+func (t proxy) rivals(r *table.Rule) {
+	for i := range t.Snapshot.Ingresses() {
+		for _, rule := range i.Rules {
+			at := slices.IndexFunc(rule.Paths, func(p model.IngressPath) bool { return p.Path == r.Written })
+			if i.Name != r.Source.ObjectName && i.Served && i.Canary == nil && rule.Host == r.Host && at >= 0 &&
+				i.OwnAddress == t.class() {
+				t.r.Notef("Ingress %s has the same host and path, for %s, but %s comes first: delete one of them",
+					i.Name, rule.Paths[at].Backend, r.Source)
+			}
+		}
+	}
+}
+
+// backendHints says what a backend could dislike about the requests of a route.
+func (t proxy) backendHints(r *table.Rule, s *model.Service) {
+	i := slices.IndexFunc(s.Ports, func(p model.Port) bool {
+		return p.Port == r.Pool().Port || r.Pool().PortName != "" && p.Name == r.Pool().PortName
+	})
+	if i >= 0 && !r.Passthrough && !r.Policy.Upstream.Protocol.TLS() && t.r.Doubt == "" {
+		if p := s.Ports[i]; p.Port == 443 && explain.Number(p.TargetPort) != 80 || p.Port == 8443 || p.Name == "https" {
+			t.r.Doubt = fmt.Sprintf("port %d of Service %s seems to expect TLS, and ingress-nginx or minato send plain HTTP",
+				p.Port, s.Name)
+			t.r.Advise("if so, add the annotation nginx.ingress.kubernetes.io/backend-protocol: HTTPS")
+		}
+	}
+	if path, err := table.ParsePath(t.to.URL.EscapedPath()); err == nil && r.Path != "" && r.Path != "/" {
+		if to, err := r.RewritePath(path); err == nil && to.Escaped == path.Escaped {
+			t.r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
+				"with the prefix", path.Escaped))
+		}
+	}
+}
+
+// noteOtherClasses says where else the host of a request is served than at the address of class.
+func (t proxy) noteOtherClasses(class string, found bool) {
+	for _, other := range t.Ingresses().ClassesWith(t.to) {
+		if other == class {
+			continue
+		}
+		name := model.ClassService(other)
+		where := "Service " + name.String()
+		if s := t.Snapshot.Service(name); s != nil && len(s.LoadBalancerAddrs) > 0 {
+			where += " (" + explain.Few(s.LoadBalancerAddrs) + ")"
+		}
+		if found {
+			t.r.Notef("another class has its own rules for %s, at %s", t.to.URL.Hostname(), where)
+		} else {
+			t.r.Advise("%s belongs to a class with another address: connect to %s", t.to.URL.Hostname(), where)
+		}
+	}
+}
+
+// doubtAddress is for a view from outside, which does not know the classes of a proxy. It doubts that a request
+// reaches an Ingress whose status names another Service than the one that the request has come through.
+func (t proxy) doubtAddress(i *model.Ingress, own *model.Service) {
+	if t.through != nil && own != nil && cause.SharesAddress(own, i) && !cause.SharesAddress(t.through, i) {
+		t.r.Doubt = cmp.Or(t.r.Doubt, fmt.Sprintf("Ingress %s has the address of Service %s, so its class is probably "+
+			"not served behind Service %s", i.Name, own.Name, t.through.Name))
+	}
+}
+
+// class returns the class whose own address the connection has reached; empty for the shared address.
+func (t proxy) class() string {
+	if t.through == nil {
+		return ""
+	}
+	return t.Snapshot.ClassBehind(t.through.Name)
+}

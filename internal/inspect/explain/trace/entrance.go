@@ -1,0 +1,242 @@
+package trace
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/model"
+)
+
+// unallocated notes why a Service that wants a load balancer address has none.
+func (t entrance) unallocated(s *model.Service) {
+	if s.Type == model.TypeLoadBalancer && len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 && !t.Planned {
+		why, _ := t.Balancers().Pending(s)
+		t.r.Notef("Service %s has no load balancer address: %s", s.Name, why)
+	}
+}
+
+// fromOutside continues at the address of a Service that is meant for clients outside the cluster. It returns false if
+// the Service has none.
+func (t entrance) fromOutside(s *model.Service) (bool, error) {
+	if s.Type != model.TypeLoadBalancer && s.Type != model.TypeNodePort || t.redirected {
+		return false, nil
+	}
+	t.redirected = true
+	port, err := t.portIn(s)
+	if err != nil {
+		return true, err
+	}
+	p, ok := t.outerPort(s, port)
+	if !ok {
+		t.r.Service = s.Name.String()
+		t.r.Refuse("Service %s has no port %d/%s", s.Name, port, t.r.Protocol)
+		t.r.Advise("its ports are %s", explain.PortList(s))
+		advisePort(t.r, s, port)
+		return true, nil
+	}
+	t.to.Protocol, t.r.Protocol = p.Protocol, p.Protocol.String()
+	for _, kind := range []model.FrontendKind{model.LoadBalancer, model.ExternalIP} {
+		i := slices.IndexFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == kind })
+		if i >= 0 && p.Port == port {
+			t.to.Port = fmt.Sprint(port)
+			return true, t.address(s.Frontends[i].Addr.Addr())
+		}
+	}
+	if s.Type == model.TypeLoadBalancer && p.Port == port && !t.passesBalancer(s, p) {
+		return true, nil
+	}
+	n := t.nodeWithBackend(s)
+	if n == nil || len(s.ClusterIPs) == 0 || !n.Addr(s.ClusterIPs[0].Is6()).IsValid() || p.NodePort == 0 {
+		return false, nil
+	}
+	t.to.Port = fmt.Sprint(p.NodePort)
+	return true, t.address(n.Addr(s.ClusterIPs[0].Is6()))
+}
+
+// outerPort finds the port of a Service by its number or its NodePort.
+func (t entrance) outerPort(s *model.Service, number uint16) (found model.Port, ok bool) {
+	for _, p := range s.Ports {
+		switch {
+		case p.Port != number && p.NodePort != number:
+		case p.Protocol == t.to.Protocol:
+			return p, true
+		case t.to.Guessed:
+			found, ok = p, true
+		}
+	}
+	return found, ok
+}
+
+// passesBalancer follows a connection to a load balancer with machines of its own. It returns true if these connect to
+// a NodePort, and false if the explanation has ended.
+func (t entrance) passesBalancer(s *model.Service, p model.Port) bool {
+	t.r.Service = s.Name.String()
+	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
+		why, advice := t.Balancers().Pending(s)
+		t.r.Advice = advice
+		t.r.Drop("Service %s has no load balancer address: %s", s.Name, why)
+		adviseOutside(t.r, s)
+		return false
+	}
+	t.r.Uncheckedf("the load balancer in front of the nodes: its health checks, listeners and security groups")
+	if p.NodePort != 0 {
+		return true
+	}
+	t.endpoints, t.translating = t.EndpointsOf(s, t.r), s
+	for b := range s.Backends(p.Name, p.Protocol) {
+		if b.Ready {
+			t.kernel().direct(b.Addr, b)
+		}
+	}
+	t.r.Even()
+	t.r.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", s.Name)
+	if len(t.r.Backends) == 0 {
+		t.r.Refuse("Service %s has no ready backend for port %d/%s", s.Name, p.Port, p.Protocol)
+		t.Diagnose(s, &model.Frontend{PortName: p.Name, Protocol: p.Protocol}, t.endpoints, t.r)
+	}
+	return false
+}
+
+// nodeWithBackend returns a node that a load balancer's health checks would choose.
+func (t entrance) nodeWithBackend(s *model.Service) *model.Node {
+	for b := range s.AllBackends() {
+		if n := t.Snapshot.NodeNamed(b.NodeName); b.Ready && n != nil && s.ExternalTrafficPolicy == model.Local {
+			return n
+		}
+	}
+	return t.SomeNode()
+}
+
+// arrival returns the node at which a connection from the LAN arrives for an address that no Node object has. If it
+// returns nil, the explanation has ended.
+func (t entrance) arrival(s *model.Service, f model.Frontend) *model.Node {
+	a := f.Addr.Addr()
+	if of := t.Announcements().Of(a); t.r.BGP != nil {
+		if n, known := t.routed(s, f, of); known {
+			return n
+		}
+	} else if of != nil && !cause.ByOthers(of) {
+		return t.announcer(s, f, of)
+	}
+	if holder, err := t.Nodes.Holder(a); err == nil {
+		if n := t.Snapshot.NodeNamed(holder); n != nil {
+			return n
+		}
+		if f.Kind == model.ExternalIP && t.routesKnown() {
+			t.r.Drop("no node has the address %s, and nothing routes it to one: Kubernetes does not announce "+
+				"externalIPs", a)
+			t.r.Advise("use the address of a node, add a route to a node, or make it `type: LoadBalancer`")
+			return nil
+		}
+	}
+	n := t.nodeWithBackend(s)
+	if n == nil {
+		return nil
+	}
+	t.r.Notef("which node gets packets for %s is not known here: this is as seen by %s", a, n.Name)
+	if f.Kind == model.ExternalIP {
+		t.r.Doubt = fmt.Sprintf("no Node has the address %s, and Kubernetes does not announce externalIPs", a)
+		t.r.Uncheckedf("whether your network routes %s to a node", a)
+	} else if !t.Planned {
+		t.r.Uncheckedf("whether the load balancer brings connections for %s to a node", a)
+	}
+	return n
+}
+
+// routesKnown reports whether the client is the machine whose routes explain can see.
+func (t entrance) routesKnown() bool { return slices.Contains(t.LAN, t.from.Addr) }
+
+// announcer returns the node that answers on the LAN for a load balancer address, nil if there is none.
+func (t entrance) announcer(s *model.Service, f model.Frontend, a *announce.Announcement) *model.Node {
+	if a.Node == "" {
+		for _, l := range model.Select(s, f, nil, model.Outside).LeftOut {
+			t.r.LeftOut = append(t.r.LeftOut, t.endpoints.LeftOut(l))
+		}
+	}
+	if a.Why == announce.NoEndpoint {
+		t.r.Drop("%s, because Service %s has no ready backend", t.Balancers().NobodyAnnounces(a), s.Name)
+		t.Diagnose(s, &f, t.endpoints, t.r)
+		return nil
+	}
+	why, advice, certain := t.Balancers().Unreachable(s, a)
+	t.r.Advice = append(t.r.Advice, advice...)
+	switch {
+	case certain || why != "" && t.routesKnown():
+		t.r.Drop("%s", why)
+		return nil
+	case why != "":
+		t.r.Doubt = why
+		t.r.Uncheckedf("whether packets for %s get to a node all the same", a.Addr)
+	case t.Foreign && !t.Planned:
+		t.r.Uncheckedf("whether the ARP or NDP answers of %s reach the client, which must be in the same network", a.Node)
+	}
+	only := ""
+	if a.Interfaces != nil {
+		only = ", only at its interface " + strings.Join(a.Interfaces, " or ")
+	}
+	if n := t.Snapshot.NodeNamed(a.Node); why == "" || !n.NoLoadBalancers {
+		t.r.Notef("%s announces %s on the LAN (pool %s)%s", a.Node, a.Addr, a.Pool, only)
+	}
+	if t.Foreign {
+		outdated := func(text string) bool { return strings.Contains(text, "AllocationFailed") }
+		t.r.Notes = append(t.r.Notes, slices.DeleteFunc(t.Workloads.Warnings("Service", s.Name), outdated)...)
+	}
+	return t.Snapshot.NodeNamed(a.Node)
+}
+
+// unrouted returns the outcome of a connection to a virtual address that no machine has.
+func (t entrance) unrouted(a netip.Addr) (v explain.Verdict, how string) {
+	switch refuses, err := t.Outside.Refuses(a); {
+	case err != nil:
+		return explain.Dropped, "nothing there answers"
+	case refuses:
+		return explain.Refused, "this machine refuses connections to it"
+	}
+	return explain.Dropped, "this machine treats it as an address outside the cluster"
+}
+
+// entry returns the node to which the machine on the LAN routes an address of a pod or Service; nil if there is none.
+func (t entrance) entry(a netip.Addr) *model.Node {
+	if t.from.Kind != explain.FromLAN || !t.routesKnown() {
+		return nil
+	}
+	if !t.InServiceRange(a) && !t.OfPods(a) && t.Owner(a) == nil {
+		return nil
+	}
+	if gateway := t.Outside.Gateway(a); gateway.IsValid() {
+		return t.Snapshot.LocalNode(gateway)
+	}
+	return nil
+}
+
+// endUnrouted ends a connection from the LAN to an address that can be reached only from within the cluster.
+func (t entrance) endUnrouted(what string) {
+	a := t.r.Addr.Addr()
+	verdict, how := t.unrouted(a)
+	t.r.End(verdict, "%s is %s: only pods and nodes of the cluster can reach it, and %s", a, what, how)
+}
+
+// noteAgents names the nodes that cannot announce a load balancer address because they have no agent.
+func (t entrance) noteAgents(f model.Frontend) {
+	if f.Kind != model.LoadBalancer || !t.Snapshot.AgentsKnown() {
+		return
+	}
+	var nodes []string
+	for n := range t.Snapshot.Nodes() {
+		if t.Snapshot.LacksAgent(n.Name) {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	const named = 5
+	if len(nodes) > named+1 {
+		nodes = append(nodes[:named], fmt.Sprintf("%d more", len(nodes)-named))
+	}
+	if len(nodes) > 0 {
+		t.r.Notef("minato does not announce %s on %s: %s", f.Addr.Addr(), strings.Join(nodes, ", "), announce.NoAgent)
+	}
+}

@@ -1,0 +1,98 @@
+// Package trace follows one connection through a snapshot, and says where it ends.
+//
+// The snapshot holds the intended state. explain.Nodes reads the node's kernel for the connection in question. This
+// shows differences from the intended state, and the backend at which session affinity keeps the client.
+package trace
+
+import (
+	"cmp"
+	"net/netip"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/inspect/explain/policy"
+	"minato/internal/inspect/explain/question"
+	"minato/internal/model"
+)
+
+// stages run in this order, until one of them finds a mistake in the question.
+var stages = [...]func(*trace){
+	func(t *trace) { t.err = t.follow() },             // to the backends; see the types in trace.go
+	func(t *trace) { t.approach().noteOtherRoutes() }, // approach.go
+	(*trace).applyPolicies,                            // package policy
+	func(t *trace) { programs{t}.check() },            // programs.go
+	func(t *trace) { network{t}.doubt() },             // network.go
+	(*trace).describeClient,
+}
+
+// Explain answers q. An error always wraps explain.ErrQuestion and asks the user to correct the question. Every other
+// outcome is a Result.
+func Explain(w explain.World, q explain.Query) (explain.Result, error) {
+	c := cause.New(w)
+	from, to, err := question.Read(c, q)
+	if err != nil {
+		return explain.Result{}, err
+	}
+	r := explain.Result{To: q.To, From: from, Protocol: to.Protocol.String(), Revision: w.Snapshot.Revision}
+	w.Snapshot = c.Ingresses().OfOneClass(to)
+	c = cause.New(w)
+	t := &trace{Cluster: c, from: client{Origin: from, world: c}, to: to, r: &r, followed: map[hop]outcome{}}
+	for _, stage := range stages {
+		if stage(t); t.err != nil {
+			return explain.Result{}, t.err
+		}
+	}
+	if r.Verdict != explain.Delivered {
+		r.Doubt = t.contradiction
+	}
+	return r, nil
+}
+
+// follow takes the connection from its start to the backends, or to the place where it fails.
+func (t *trace) follow() error {
+	if done, err := t.approach().toGateway(); done {
+		return err
+	}
+	switch {
+	case t.proxy().endUnclaimed():
+		return nil
+	case t.to.Ingress != nil && t.to.Ingress.Served && t.to.Ingress.Canary != nil &&
+		len(t.Ingresses().ClassesWith(t.to)) == 0,
+		(t.Front.Name == "" || t.Foreign) && t.to.URL != nil &&
+			(t.to.Ingress != nil || t.Planned && t.from.Kind == explain.FromLAN && t.to.Name != "" ||
+				t.Routes("").Explain(t.to.URL.Hostname(), "/", t.to.TLS()).Host != ""):
+		t.r.Verdict = explain.Delivered // to the Ingress controller, wherever it runs
+		t.proxy().followRequest()
+		return nil
+	case t.to.Service.Name != "":
+		return t.service()
+	case t.to.Name != "":
+		return t.name()
+	}
+	return t.address(t.to.Addr)
+}
+
+// applyPolicies gives package policy the Services whose pods are backends, and a means to follow the queries for DNS.
+func (t *trace) applyPolicies() {
+	services := []*model.Service{t.Snapshot.Service(explain.ObjectName(t.r.Service)), t.translating}
+	for _, part := range t.parts {
+		services = append(services, part.service)
+	}
+	follow := func(to netip.AddrPort, p model.Protocol) (*explain.Result, error) {
+		query := trace{Cluster: t.Cluster, followed: map[hop]outcome{}}
+		return query.next(client{Origin: t.r.From, world: t.Cluster, indirect: true}, to, p)
+	}
+	policy.Apply(t.Cluster, t.r, t.to.Protocol, services, follow)
+}
+
+// describeClient records what a real client would ask for, so that a probe can do the same.
+func (t *trace) describeClient() {
+	r := t.r
+	r.Asked = explain.Asked{Name: t.to.Name, Port: t.to.Port, URL: t.to.URL, Shortcut: network{t}.shortcut()}
+	if g := t.to.Gateway; g != nil {
+		r.Asked.Gateway, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...)) // it may be a host name, or none
+	}
+	if s := t.Snapshot.Service(t.DNS); s != nil && r.Lookup != nil && r.Lookup.Resolver != "" {
+		r.Asked.Servers = s.ClusterIPs
+	}
+}

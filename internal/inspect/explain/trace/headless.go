@@ -1,0 +1,83 @@
+package trace
+
+import (
+	"cmp"
+	"net/netip"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/text/plural"
+)
+
+// headless lists the endpoints to which the name of a headless Service resolves. Ports are not translated there: a
+// connection goes to the port that the client asks for.
+func (t *trace) headless(s *model.Service) {
+	t.r.Service = s.Name.String()
+	t.endpoints = t.EndpointsOf(s, t.r)
+	routed := false
+	for b := range s.AllBackends() {
+		routed = routed || t.entrance().entry(b.Addr.Addr()) != nil
+	}
+	if t.from.Kind == explain.FromLAN && !routed {
+		t.r.Drop("a headless Service has only the addresses of its pods, which only pods and nodes of the " +
+			"cluster can reach")
+		t.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")
+		return
+	}
+	port, named := explain.Number(t.to.Port), t.to.Port
+	ready := map[netip.Addr]*model.Backend{}
+	all := 0
+	unheard := s.Unheard(nil, s.AllBackends())
+	for b := range s.AllBackends() {
+		a := b.Addr.Addr()
+		if old := ready[a]; b.Ready && !unheard(b) && (old == nil || old.PortName != named && b.PortName == named) {
+			ready[a] = b
+		}
+	}
+	shown := map[netip.Addr]bool{}
+	declared := false
+	for b := range s.AllBackends() {
+		a := b.Addr.Addr()
+		declared = declared || b.Addr.Port() == port
+		if shown[a] {
+			continue
+		}
+		shown[a] = true
+		all++
+		if r := ready[a]; r != nil {
+			t.kernel().direct(netip.AddrPortFrom(a, cmp.Or(port, r.Addr.Port())), r)
+			continue
+		}
+		l := t.endpoints.LeftOut(model.LeftOut{Backend: b, Reason: model.NotReady})
+		switch {
+		case b.Ready:
+			l.Reason = model.NodeSilent.String()
+		case b.Terminating:
+			l.Reason = "terminating, and names resolve only to ready endpoints"
+		}
+		t.r.LeftOut = append(t.r.LeftOut, l)
+	}
+	t.r.Even()
+	if len(t.r.Backends) == 0 {
+		t.r.NoName("Service %s is headless, and %s: its name gives no address", s.Name, readiness(all))
+		t.Diagnose(s, nil, t.endpoints, t.r)
+		if all > 0 && !s.PublishNotReady {
+			t.r.Advise("set publishNotReadyAddresses: true if the name must resolve before the pods are ready")
+		}
+		return
+	}
+	if port != 0 && !declared && len(s.Ports) > 0 {
+		t.r.Notef("no endpoint has port %d: a headless Service does not translate ports, so clients must use the port "+
+			"of the pods", port)
+	}
+	t.r.Deliver("a headless Service has no address of its own; its name resolves to its pods, and ports are " +
+		"not translated")
+	t.r.Unanswered()
+}
+
+func readiness(n int) string {
+	if n == 0 {
+		return "has no endpoint"
+	}
+	return "has " + plural.Of(n, "endpoint") + ", none ready"
+}

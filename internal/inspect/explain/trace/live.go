@@ -1,0 +1,92 @@
+package trace
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"minato/internal/dataplane/nftables"
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/text/plural"
+)
+
+// compare reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the kernel,
+// because the packets do too.
+func (t kernel) compare(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
+	client, nodePort := t.from.own(t.r.Addr.Addr().Is6()), f.Kind == model.NodePort
+	held, err := explain.Held{}, explain.ErrUnseen
+	if !t.from.indirect {
+		held, err = t.Nodes.Held(n.Name, explain.Frontend{Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol,
+			NodePort: nodePort},
+			client)
+	}
+	if t.kernelAsked = !errors.Is(err, explain.ErrUnseen); t.kernelAsked && err != nil {
+		t.r.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
+		return
+	}
+	if t.kernelAsked {
+		key := nftables.Key{Scope: scope, Addr: t.r.Addr.Addr(), Protocol: f.Protocol, Port: t.r.Addr.Port()}
+		if n = cmp.Or(held.Node, n); nodePort && n.Proxy != nil {
+			key = key.AtAllAddrs()
+		}
+		if held.Found {
+			t.r.Counted = &held.Counted
+		}
+		if plan, pool, ok := nftables.PlanService(s, n, false).Frontend(key); ok {
+			differences(t.r, n.Name, plan, pool, held)
+		}
+	}
+	if s.SessionAffinity > 0 && t.r.Verdict == explain.Delivered {
+		affinity(t.r, s, client, held.Pin, t.kernelAsked)
+	}
+}
+
+// differences notes where a node's kernel differs from the plan.
+func differences(r *explain.Result, node string, plan nftables.Frontend, pool *nftables.Pool, held explain.Held) {
+	all := held.Differences(plan, pool)
+	if len(all) == 0 {
+		return
+	}
+	for i, d := range all {
+		all[i] = "that of " + node + " " + d
+	}
+	r.Kernel = append(r.Kernel, plural.Few(all, explain.MaxLines)...)
+	verdicts := map[model.Verdict]explain.Verdict{model.Forward: explain.Delivered, model.Reject: explain.Refused,
+		model.Drop: explain.Dropped}
+	switch {
+	case !held.Found:
+		r.Drop("the kernel of %s lacks this address, so nothing is translated", node)
+	case held.Verdict != pool.Class.Verdict:
+		r.End(verdicts[held.Verdict], "the kernel of %s differs from the expected rules", node)
+	}
+	r.Advise("wait two seconds and ask again, because differences are repaired; if it stays, see `minato status` and "+
+		"`minato diff --node %s`", node)
+}
+
+// affinity names the backend at which session affinity keeps the client. If there is none yet, it says that the client
+// will keep the first one that it gets. known says that pin was read from the kernel.
+func affinity(r *explain.Result, s *model.Service, client netip.Addr, pin explain.Pin, known bool) {
+	i := slices.IndexFunc(r.Backends, func(c explain.Choice) bool { return c.Addr == pin.Backend })
+	switch {
+	case i >= 0:
+		r.Pinned = &pin
+		for _, c := range slices.Delete(slices.Clone(r.Backends), i, i+1) {
+			r.LeftOut = append(r.LeftOut, explain.LeftOut{Addr: c.Addr, Pod: c.Pod, Node: c.Node, Slice: c.Slice,
+				Reason: "session affinity keeps the client at " + pin.Backend.String()})
+		}
+		r.Backends = r.Backends[i : i+1]
+		r.Even()
+		r.Unanswered()
+		r.Notef("session affinity: %s keeps %s for %s more, and for %s after each new connection",
+			client, pin.Backend, pin.Left.Round(time.Second), s.SessionAffinity)
+	case known && client.IsValid():
+		r.Notef("session affinity: %s has no backend yet; it keeps the one that it gets until %s after its last connection",
+			client, s.SessionAffinity)
+	default:
+		r.Notef("session affinity: a client that returns within %s reaches the same backend; --from ADDRESS says which",
+			s.SessionAffinity)
+	}
+}

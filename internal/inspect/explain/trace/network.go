@@ -1,0 +1,111 @@
+package trace
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// doubt says what lies between the client and the backends of a delivered connection, and cannot be seen from the API.
+func (t network) doubt() {
+	r := t.r
+	if r.Verdict != explain.Delivered || !t.Foreign || t.Planned {
+		return
+	}
+	backends := r.Backends
+	if r.HTTP != nil && len(backends) == 0 {
+		backends = r.HTTP.Backends
+	}
+	t.httpProxy()
+	if r.From.Kind == explain.FromLAN && r.Kind == model.NodePort.String() {
+		r.Uncheckedf("whether the client can reach %s at all: firewalls, security groups, or nodes inside Docker or a VM "+
+			"(kind, minikube)", r.Addr)
+	}
+	if r.Policy != "" && !t.kernelAsked {
+		t.kubeProxy(r.Node)
+		r.Uncheckedf("whether the proxy of %s has programmed these rules", r.Node)
+	}
+	start := cmp.Or(r.Node, r.From.Node)
+	if slices.ContainsFunc(backends, func(c explain.Choice) bool {
+		return c.Pod != "" &&
+			(c.Node != start || r.From.Assumed)
+	}) {
+		r.Uncheckedf("whether the pod network carries packets between the nodes")
+	}
+	if r.Policy != "" && r.From.Kind == explain.FromPod && !t.LocalDNS {
+		t.ownNode(backends)
+	}
+	if r.From.Kind == explain.FromNode && r.Kind == model.ClusterIP.String() && t.Proxy != nil &&
+		len(t.Proxy.ClusterCIDRs) > 0 {
+		r.Notef("the proxy masquerades the connections of nodes, so the backend may see the node's address in the pod " +
+			"network")
+	}
+	if r.Lookup != nil && r.Lookup.Resolver != "" {
+		r.Uncheckedf("whether the queries reach the cluster's DNS")
+	}
+	for _, c := range append([]explain.Choice{{Node: start}}, backends...) {
+		if n := t.Snapshot.NodeNamed(c.Node); n != nil && !n.Ready {
+			r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("node %s is not Ready", n.Name))
+		}
+	}
+}
+
+// httpProxy says so if the client's environment sends the request elsewhere.
+func (t network) httpProxy() {
+	if t.to.URL == nil || t.from.Pod == nil && t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode {
+		return
+	}
+	if variable := t.Outside.HTTPProxy(t.from.Pod, t.to.URL); variable != "" {
+		t.r.NotChecked.Add(model.UncheckedDetour.Findingf("whether the client uses %s, which sends its request to a "+
+			"proxy: if so, add %s to no_proxy",
+			variable, t.to.URL.Hostname()))
+	}
+}
+
+// ownNode says what a bridge between the pods of the client's node needs for a connection through a Service.
+func (t network) ownNode(backends []explain.Choice) {
+	for _, c := range backends {
+		if c.Addr.Addr() == t.from.Addr {
+			t.r.Uncheckedf("whether the pod can reach itself through the Service, which needs hairpin mode in a bridge")
+		} else if c.Pod != "" && c.Node == t.from.Node {
+			t.r.Uncheckedf("whether replies from pods on the same node pass the proxy, which needs br_netfilter in a bridge")
+		}
+	}
+}
+
+// kubeProxy doubts the verdict if the cluster has pods of kube-proxy, and that of a node does not work.
+func (t network) kubeProxy(node string) {
+	if t.Pods == nil || t.Only != nil || t.Snapshot.AgentsKnown() {
+		return
+	}
+	pods, _ := t.Pods.Selected("kube-system", "k8s-app=kube-proxy")
+	own := slices.DeleteFunc(slices.Clone(pods), func(p model.Pod) bool { return p.Node != node })
+	switch {
+	case len(pods) == 0 || slices.ContainsFunc(own, func(p model.Pod) bool { return p.Trouble == "" }):
+	case len(own) == 0:
+		t.r.Doubt = cmp.Or(t.r.Doubt, fmt.Sprintf("%s has no pod of kube-proxy, unlike other nodes", node))
+		t.r.Advise("`kubectl -n kube-system describe daemonset kube-proxy` shows its node selector and its tolerations")
+	default:
+		t.r.Doubt = cmp.Or(t.r.Doubt, fmt.Sprintf("kube-proxy does not work on %s: %s", node, own[0].Trouble))
+		t.r.Advise("`kubectl -n kube-system logs %s` says why", own[0].Name)
+	}
+}
+
+// shortcut returns the NodePort on a node with a backend, if a connection from outside enters at a node without one.
+func (t network) shortcut() (at netip.AddrPort) {
+	if t.from.Kind != explain.FromLAN || t.r.Kind != model.NodePort.String() {
+		return at
+	}
+	for _, c := range t.r.Backends {
+		if c.Node == t.r.Node {
+			return netip.AddrPort{}
+		} else if n := t.Snapshot.NodeNamed(c.Node); n != nil {
+			at = netip.AddrPortFrom(n.Addr(t.r.Addr.Addr().Is6()), t.r.Addr.Port())
+		}
+	}
+	return at
+}

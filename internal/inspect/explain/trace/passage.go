@@ -1,0 +1,278 @@
+package trace
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+	"minato/internal/route"
+)
+
+// part has the backends that belong to one Service.
+type part struct {
+	service  *model.Service
+	from, to int // in the list of all backends
+}
+
+// passage follows a connection through one Gateway.
+type passage struct {
+	*trace
+	api  cause.Conditions
+	g    *model.Gateway
+	l    *model.Listener // nil if none has the port and the host
+	path *explain.GatewayPath
+}
+
+// followGateway follows a connection from the port of a Gateway. If a proxy takes it, the verdict is then that of the
+// request.
+func (t approach) followGateway(g *model.Gateway, port uint16) {
+	p := passage{t.trace, t.Conditions(), g, t.Gateways().ListenerFor(g, port, t.to.Protocol, t.to.Host()),
+		&explain.GatewayPath{Name: g.Ref.ObjectName.String(), Class: g.Class, Controller: g.Controller}}
+	t.r.Gateway = p.path
+	defer p.notAttached()
+	p.assumptions(g.Ref)
+	if p.l != nil {
+		p.path.Listener, p.path.ListenerText = p.l.Ref.Name, route.ListenerText(p.l)
+	}
+	byKernel := p.l != nil && !p.l.Protocol.Proxied() && p.api.Own(g) && t.r.Addr.IsValid() && t.r.Kind != ""
+	p.path.Proxied = !byKernel
+	if t.r.Verdict != explain.Delivered && p.l != nil && !p.l.Valid && p.api.Own(g) { // so its Service has no endpoints
+		t.r.Reason, t.r.Advice = cause.InvalidListener(g, p.l)
+		return
+	}
+	if t.r.Verdict != explain.Delivered && !byKernel || !p.accepted() || !p.listens(port) || p.endDisplaced() {
+		return
+	}
+	u := cmp.Or(t.to.URL, &url.URL{Host: t.to.Host()})
+	node := t.proxyNode()
+	e := t.Routes(node).ExplainGateway(g, p.l, u, t.to.GRPC())
+	if e.Rule != nil {
+		p.path.Source, p.path.Route, p.path.Rule = e.Rule.Source, e.Rule.Source.String(), &e.Rule.Index
+		p.path.Filters, p.path.Location, p.path.Path = route.Filters(e.Rule.Spec), e.Location, e.Path
+		p.assumptions(e.Rule.Source)
+	}
+	if byKernel {
+		p.forwarded(e)
+		return
+	}
+	t.r.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), Others: e.Others}
+	p.certificate()
+	p.answer(e, node)
+	if e.Rule != nil {
+		p.routeReported(p.api.All.Route(e.Rule.Source))
+	}
+}
+
+// listens ends the explanation and returns false unless a valid listener can read what the client sends.
+func (p passage) listens(port uint16) bool {
+	r, all, host := p.r, cause.ListenersAt(p.g, port, p.to.Protocol), p.to.Host()
+	readsRequests := p.l != nil && p.l.Valid && slices.Contains(p.l.Protocol.RouteKinds(), model.KindHTTPRoute)
+	switch {
+	case len(all) == 0:
+		r.Refuse("%s has no listener for port %d/%s", p.g.Ref, port, r.Protocol)
+		r.Advise("its listeners are %s", cause.ListenerList(p.g))
+	case p.to.URL == nil && all[0].Valid && all[0].Protocol.Proxied() && (p.l == nil || host == "" || readsRequests):
+		p.path.Serves = true
+		r.Reason = fmt.Sprintf("%s answers at port %d", p.g.Ref, port)
+		r.Notef("`minato explain gateway/%s=URL` follows a request on to its backends", p.g.Ref.ObjectName)
+	case p.l == nil:
+		failure := "error 404"
+		if all[0].Protocol != model.ListenHTTP {
+			failure = "the TLS handshake fails"
+		}
+		r.Refuse("%s: no listener of %s at port %d is for host %s", failure, p.g.Ref, port, cmp.Or(host, "(none)"))
+		r.Advise("its listeners are %s", cause.ListenerList(p.g))
+	case !p.l.Valid && p.api.VendorListener(p.g, p.l):
+		r.Deliver("%s has the protocol %s, which only its controller knows", p.l.Ref, p.l.Protocol)
+		r.Uncheckedf("the routes of that listener")
+	case !p.l.Valid:
+		why, advice := cause.InvalidListener(p.g, p.l)
+		r.Refuse("%s", why)
+		r.Advice = append(r.Advice, advice...)
+	case p.to.URL != nil && p.l.Protocol.Proxied() && p.to.TLS() == (p.l.Protocol == model.ListenHTTP):
+		scheme := map[bool]string{true: "http", false: "https"}[p.to.TLS()]
+		r.Refuse("%s expects %s, not %s", p.l.Ref, p.l.Protocol, strings.ToUpper(p.to.URL.Scheme))
+		r.Advise("ask for %s://%s:%d%s", scheme, host, port, p.to.URL.EscapedPath())
+	default:
+		p.path.Serves = true
+		return true
+	}
+	return false
+}
+
+// certificate describes what a client of TLS gets to see, and what it must show.
+func (p passage) certificate() {
+	q := p.r.HTTP
+	if c := p.l.Clients; c != nil && !c.Optional {
+		p.path.ClientCertificate = true
+		p.r.Uncheckedf("whether the client has a certificate that %s accepts", p.l.Ref)
+	}
+	covers := func(c *model.Certificate) bool {
+		_, parent, _ := strings.Cut(q.Host, ".")
+		return slices.Contains(c.Names, q.Host) || slices.Contains(c.Names, "*."+parent)
+	}
+	switch i := slices.IndexFunc(p.l.Certificates, covers); {
+	case p.l.Protocol != model.ListenHTTPS && p.l.Protocol != model.ListenTLS:
+	case p.l.Passthrough:
+		q.Certificate = "that of the backend, which terminates TLS itself"
+	case p.Foreign || len(p.l.Certificates) == 0:
+		p.r.Uncheckedf("the certificate for %s, because explain reads no Secrets", q.Host)
+		p.assumptions(model.ListenerSubject(p.l.Ref))
+	default:
+		q.Certificate = "a certificate for " + strings.Join(p.l.Certificates[max(i, 0)].Names, ", ")
+		if i < 0 {
+			p.r.Doubt = fmt.Sprintf("no certificate of %s is valid for %s, so clients that verify it fail", p.l.Ref, q.Host)
+			p.r.Advise("add a Secret with a certificate for %s to tls.certificateRefs of the listener", q.Host)
+		}
+	}
+}
+
+// fail ends with the error that the client gets in place of a backend.
+func (p passage) fail(status int, why string) {
+	switch p.l.Protocol {
+	case model.ListenHTTP, model.ListenHTTPS:
+		p.r.Refuse("the Gateway answers: error %d: %s", status, why)
+	case model.ListenUDP:
+		p.r.Drop("the Gateway drops the packets: %s", why)
+	default:
+		p.r.Refuse("the Gateway closes the connection: %s", why)
+	}
+}
+
+// answer says what a proxy does with the request.
+func (p passage) answer(e route.GatewayExplanation, node string) {
+	r := p.r
+	switch {
+	case e.Rule == nil && e.Status != 0:
+		p.fail(e.Status, e.Failure)
+		return
+	case e.Rule == nil:
+		p.fail(0, "no route of listener "+p.l.Ref.Name+" takes it")
+		return
+	}
+	r.HTTP.Route = e.Rule.String()
+	switch {
+	case e.Location != "":
+		r.Deliver("the Gateway answers: redirected (%d) to %s by %s", e.Rule.Spec.Policy.Redirect.Status,
+			e.Location, e.Rule.Name())
+		r.Advise("ask for %s to see where that goes", e.Location)
+	case e.Rule.Spec.Problem != "" && !p.api.Own(p.g):
+		r.Deliver("the Gateway's controller decides what %s does", e.Rule.Name())
+		r.Doubt = cmp.Or(r.Doubt, "minato could not apply that rule: "+e.Failure)
+	case e.Failure != "":
+		p.fail(500, e.Rule.Name()+": "+e.Failure)
+		if spec := e.Rule.Spec; spec.Problem == "" && p.Routes(node).AuthFailure(spec) != "" {
+			r.Advise("`minato explain %s.%s:%d` says why", spec.Auth.Service.Name, spec.Auth.Service.Namespace, spec.Auth.Port)
+		} else {
+			r.Advise("correct the rule in %s", e.Rule.Source)
+		}
+	default:
+		p.divide(e, node)
+		for _, s := range e.Shares {
+			p.backendPolicies(s.RouteBackend)
+		}
+	}
+}
+
+// divide adds the backends of all shares. A proxy connects to them directly, not through the Services' addresses.
+func (p passage) divide(e route.GatewayExplanation, node string) {
+	r, q := p.r, p.r.HTTP
+	failed, status, elsewhere := 0.0, 503, ""
+	var first string
+	for _, s := range e.Shares {
+		share := explain.Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
+			Invalid: s.Problem}
+		if why := p.api.UnknownBackend(p.api.Own(p.g), s.RouteBackend); why != "" {
+			elsewhere = share.Backend
+			r.Uncheckedf("backend %s: %s", share.Backend, why)
+		} else if share.Problem = p.addBackends(e.Rule.Source, s, node); share.Problem != "" {
+			if failed += s.Fraction; first == "" && s.Pool == nil {
+				status = 500
+			}
+			first = cmp.Or(first, share.Problem)
+		}
+		if q.Service == "" && s.Kind == "Service" {
+			q.Service = s.Service.String()
+		}
+		p.path.Shares = append(p.path.Shares, share)
+	}
+	to := fmt.Sprintf("one of %d backends", len(q.Backends))
+	switch {
+	case len(q.Backends) == 0 && elsewhere == "":
+		p.fail(status, e.Rule.Name()+": "+first)
+		return
+	case len(q.Backends) == 0:
+		to = elsewhere
+	case len(q.Backends) == 1 && elsewhere == "":
+		to = q.Backends[0].Addr.String()
+	}
+	r.Deliver("the Gateway forwards it by %s, to %s%s", e.Rule.Name(), to, model.Prefixed(", as ", e.Path))
+	if failed > 0 {
+		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.Percent(failed), first))
+	}
+	if e.Path == "" && e.Rule.Type == model.PathPrefix && e.Rule.Path != "" && e.Rule.Source.Kind == model.KindHTTPRoute {
+		r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
+			"with the prefix", q.Path))
+	}
+}
+
+// addBackends adds the endpoints of one share. If it has none, it advises, and returns the reason.
+func (p passage) addBackends(source model.ObjectRef, s route.Share, node string) (problem string) {
+	if s.Pool == nil {
+		why, advice := p.api.InvalidBackend(source, s.RouteBackend)
+		p.r.Advice = append(p.r.Advice, advice...)
+		return why
+	}
+	service := p.Snapshot.Service(s.Service)
+	if s.Pool.Problem != nil || service == nil {
+		return s.Pool.Problem.OrZero().Text
+	}
+	q, endpoints := p.r.HTTP, p.EndpointsOf(service, p.r)
+	p.parts = append(p.parts, part{service, len(q.Backends), len(q.Backends) + len(s.Pool.Backends)})
+	for _, b := range s.Pool.Backends {
+		c := endpoints.Choice(b.Addr, b)
+		c.Probability = s.Fraction / float64(len(s.Pool.Backends))
+		c.Source, c.SourceWhy = "an address of the Gateway", "replaced"
+		if proxy := p.Snapshot.NodeNamed(node); proxy != nil && !p.Foreign {
+			c.Source, c.SourceWhy = proxy.Addr(b.Addr.Addr().Is6()).String(), "replaced by the proxy of "+proxy.Name
+		}
+		q.Backends = append(q.Backends, c)
+	}
+	for _, l := range s.Pool.LeftOut {
+		q.LeftOut = append(q.LeftOut, endpoints.LeftOut(l))
+	}
+	if len(s.Pool.Backends) > 0 {
+		return ""
+	}
+	p.Diagnose(service, nil, endpoints, p.r)
+	return fmt.Sprintf("Service %s has no ready backend", s.Service)
+}
+
+// forwarded adds the route to a connection that the kernel has forwarded.
+func (p passage) forwarded(e route.GatewayExplanation) {
+	if e.Rule == nil {
+		p.r.Reason, p.r.Advice = fmt.Sprintf("no route is attached to %s", p.l.Ref), nil
+		return
+	}
+	if e.Rule.Spec.Problem != "" {
+		p.r.Reason, p.r.Advice = e.Rule.Name()+": "+e.Failure, nil
+	}
+	for _, other := range e.Others {
+		p.r.Notef("not used: %s", other)
+	}
+	for _, s := range e.Shares {
+		share := explain.Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
+			Invalid: s.Problem}
+		if s.Pool == nil {
+			var advice []string
+			share.Problem, advice = p.api.InvalidBackend(e.Rule.Source, s.RouteBackend)
+			p.r.Advice = append(p.r.Advice, advice...)
+		}
+		p.path.Shares = append(p.path.Shares, share)
+	}
+}

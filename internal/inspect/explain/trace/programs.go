@@ -1,0 +1,108 @@
+package trace
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+)
+
+// check follows the connection into the pods that it is delivered to.
+func (t programs) check() {
+	all, parts := t.r.Backends, t.parts
+	if t.r.HTTP != nil {
+		all = t.r.HTTP.Backends
+	}
+	if len(parts) == 0 {
+		parts = []part{{t.translating, 0, len(all)}}
+	}
+	for _, p := range parts {
+		if t.r.Verdict == explain.Delivered {
+			t.checkPart(p.service, all[p.from:p.to], all)
+		}
+	}
+}
+
+// checkPart checks those of all backends whose port a Service has chosen. service is nil if the client has.
+func (t programs) checkPart(service *model.Service, backends, all []explain.Choice) {
+	l := cause.Listening{Service: service, Protocol: t.to.Protocol}
+	pods, machines := t.PodsOf(cmp.Or(service, t.Snapshot.Service(explain.ObjectName(t.r.Service)))), 0
+	seen, _ := t.Nodes.SeesSockets()
+	var owners []string
+	for i := range backends {
+		c := &backends[i]
+		if c.Verdict != explain.Delivered || c.Addr.Port() == 0 || c.Beyond != "" {
+			continue
+		}
+		p, ok := pods(c.Pod)
+		switch {
+		case ok:
+			if p.Owner != "" && !slices.Contains(owners, p.Owner) {
+				owners = append(owners, p.Owner)
+			}
+			if one := l.Add(t.Cluster, p, c.Addr); one.Absent != "" {
+				c.Verdict, c.Beyond = explain.Refused, one.Absent
+			}
+		case c.Pod != "":
+			l.Pods, l.Unseen = l.Pods+1, l.Unseen+1
+		case !seen || t.Snapshot.LocalNode(c.Addr.Addr()) == nil:
+			machines++
+		}
+	}
+	if s := service; s != nil && s.Selector != "" && len(owners) > 1 {
+		t.r.Notef("selector %s matches the pods of %d workloads: %s", s.Selector, len(owners),
+			strings.Join(owners[:min(len(owners), explain.MaxAddrs)], ", "))
+	}
+	if machines > 0 {
+		t.r.Uncheckedf(machineAnswers)
+	}
+	if l.Unseen > 0 {
+		t.r.Uncheckedf("whether a program listens at this port in the pod, and not only at 127.0.0.1%s", probeHint(t.Planned))
+	}
+	if len(l.Wrong) > 0 {
+		t.concludeListening(&l, all)
+	}
+}
+
+const machineAnswers = "whether the machine answers at this port, and whether a firewall is on the way"
+
+func probeHint(planned bool) string {
+	if planned {
+		return ""
+	}
+	return explain.ProbeHint
+}
+
+func (t programs) concludeListening(l *cause.Listening, backends []explain.Choice) {
+	answers := slices.ContainsFunc(backends, func(c explain.Choice) bool { return c.Verdict == explain.Delivered })
+	switch {
+	case answers:
+		t.r.Doubt = l.Problem()
+	case t.r.HTTP != nil:
+		t.r.Refuse("%s answers with error 502: %s", t.r.Proxy(), l.Problem())
+	default:
+		t.r.Refuse("%s", l.Problem())
+	}
+	if s := l.Service; s != nil && s.Selector != "" && len(l.Wrong) == l.Pods && !l.First.Local {
+		t.unselected(s, l.Port)
+	}
+	t.r.Advise("%s", l.Advice())
+}
+
+// unselected names pods that declare the targetPort of a Service, and that no Service selects. They may be meant.
+func (t programs) unselected(s *model.Service, port uint16) {
+	services := slices.Collect(t.Snapshot.ServicesIn(s.Name.Namespace))
+	for _, p := range t.Pods.In(s.Name.Namespace) {
+		declares := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == port })
+		selects := func(s *model.Service) bool { return s.Selector != "" && p.Matches(s.Selector) }
+		if declares && !slices.ContainsFunc(services, selects) {
+			t.r.Advise("%s declares port %d, and no Service selects it: if it is meant, change selector %s",
+				cmp.Or(p.Owner, "pod "+p.Name), port, s.Selector)
+			t.r.OtherPods = append(t.r.OtherPods, t.r.Advice[len(t.r.Advice)-1])
+			return
+		}
+	}
+}

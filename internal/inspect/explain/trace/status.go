@@ -1,0 +1,195 @@
+package trace
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+	"minato/internal/route"
+)
+
+// accepted ends the explanation and returns false if the Gateway or the listener is certainly not served.
+func (p passage) accepted() bool {
+	if p.api.Quotes(p.g) {
+		p.quote(p.g.Ref, p.api.Reported(p.g.Ref).Conditions, p.g.Generation, model.Accepted, model.Programmed)
+	}
+	why, advice, certain := p.api.Unaccepted(p.g)
+	if p.r.Advice = append(p.r.Advice, advice...); certain {
+		p.r.Refuse("%s", why)
+		return false
+	}
+	p.r.Doubt = cmp.Or(p.r.Doubt, why)
+	if p.l == nil || !p.api.Quotes(p.g) {
+		return true
+	}
+	all, generation := p.api.ListenerReported(p.g, p.l)
+	for _, kind := range []string{model.Accepted, model.ResolvedRefs, model.Programmed} {
+		if c, refused := cause.Refusal(all, kind, generation); refused {
+			p.quote(p.l.Ref, all, generation, kind)
+			why := fmt.Sprintf("the controller of %s reports %s", p.l.Ref, cause.Quoted(c, 0))
+			if kind == model.Accepted || kind == model.ResolvedRefs && !all.Is(model.Programmed) {
+				p.r.Refuse("%s", why)
+				return false
+			}
+			p.r.Doubt = cmp.Or(p.r.Doubt, why)
+		}
+	}
+	return true
+}
+
+// quote adds the conditions that decide whether an object works.
+func (p passage) quote(of fmt.Stringer, all model.Conditions, generation int64, kinds ...string) {
+	for _, kind := range kinds {
+		if c, ok := all.Get(kind); ok && (!c.True || kind == model.Accepted || !cause.Current(c, generation)) {
+			p.path.Reported = append(p.path.Reported, fmt.Sprintf("%s: %s", of, cause.Quoted(c, generation)))
+		}
+	}
+}
+
+// routeReported compares the calculation with the status of the route that has the rule.
+func (p passage) routeReported(r *model.Route) {
+	if !p.api.Quotes(p.g) {
+		return
+	}
+	for _, parent := range r.Parents {
+		if !route.AttachedTo(&model.Route{Parents: []model.RouteParent{parent}}, p.l.Ref) {
+			continue
+		}
+		all := p.api.ParentReported(r, parent)
+		p.quote(r.Ref, all, r.Generation, model.Accepted, model.ResolvedRefs)
+		switch why, certain := p.api.Unreported(r, parent); {
+		case certain:
+			p.r.Refuse("%s: %s", r.Ref, why)
+			p.r.HTTP.Backends, p.r.HTTP.LeftOut, p.parts = nil, nil, nil
+		case why != "":
+			p.r.Doubt = cmp.Or(p.r.Doubt, r.Ref.String()+": "+why)
+		}
+		return
+	}
+}
+
+// backendPolicies adds the faulty BackendTLSPolicies that are meant for a backend.
+func (p passage) backendPolicies(b model.RouteBackend) {
+	if p.l.Passthrough || !p.l.Protocol.Proxied() || b.Problem != nil { // the backend's problem names an invalid policy
+		return
+	}
+	for policy := range p.api.All.Policies.Values() {
+		why, _, advice := p.api.PolicyProblem(policy)
+		if why == "" || !p.api.MeantFor(policy, b) {
+			continue
+		}
+		if why = policy.Ref.String() + " " + why; b.Upstream.Trust == nil {
+			why = fmt.Sprintf("%s gets the traffic without TLS, because %s", route.BackendName(b), why)
+		}
+		if p.r.Doubt = cmp.Or(p.r.Doubt, why); p.r.Doubt != why && !slices.Contains(p.r.Notes, why) {
+			p.r.Notef("%s", why)
+		}
+		for _, text := range advice {
+			if !slices.Contains(p.r.Advice, text) {
+				p.r.Advise("%s", text)
+			}
+		}
+	}
+}
+
+// endDisplaced ends the explanation and returns true if the question names a route that gets no connections.
+func (p passage) endDisplaced() bool {
+	why, advice := cause.Displaced(p.to.Route, p.g, p.l)
+	if why == "" {
+		return false
+	}
+	p.r.Refuse("%s %s", p.to.Route.Ref, why)
+	p.r.Backends, p.r.LeftOut, p.r.Doubt, p.r.Advice = nil, nil, "", []string{advice} // those were of the older route
+	return true
+}
+
+// notAttached lists the routes that may be meant for the connection, and that the listener does not have.
+func (p passage) notAttached() {
+	host := p.to.Host()
+	for r := range p.api.All.Routes.Values() {
+		if p.l != nil && route.AttachedTo(r, p.l.Ref) {
+			continue
+		}
+		named := cause.HasHost(r, host) || r == p.to.Route
+		if !named && (len(r.Hostnames) > 0 || p.l != nil && !slices.Contains(p.l.Protocol.RouteKinds(), r.Ref.Kind)) {
+			continue
+		}
+		p.approach().addNotAttached(r, func(parent model.RouteParent) bool {
+			return named || parent.Gateway == p.g.Ref.ObjectName || !parent.Served && parent.Ref.Name == p.g.Ref.Name
+		})
+		if p.path.Route == "" && named {
+			p.attachedElsewhere(r)
+		}
+	}
+	if p.path.Serves && p.path.Route == "" && p.r.Verdict != explain.Delivered && len(p.r.Advice) == 0 {
+		if _, p.r.Advice = p.api.Hostnames(host); len(p.r.Advice) == 0 {
+			p.r.Advise("`kubectl get %s -A` lists all routes for such a listener", resourcesFor(p.l.Protocol))
+		}
+	}
+}
+
+func resourcesFor(p model.ListenerProtocol) string {
+	return strings.ToLower(strings.Join(p.RouteKinds(), "s,")) + "s"
+}
+
+// attachedElsewhere advises on a route for the host that other listeners of the Gateway have.
+func (p passage) attachedElsewhere(r *model.Route) {
+	var others []string
+	for _, l := range p.g.AllListeners() {
+		if route.AttachedTo(r, l.Ref) {
+			others = append(others, route.ListenerText(l))
+		}
+	}
+	if len(others) > 0 && len(p.r.Advice) < explain.MaxAdvice {
+		p.r.Advise("%s is attached only to the listener %s", r.Ref, strings.Join(others, " and "))
+	}
+}
+
+// addNotAttached adds those parents of a route that have not taken it, and that the user may have meant.
+func (t approach) addNotAttached(r *model.Route, meant func(model.RouteParent) bool) {
+	path := t.r.Gateway
+	add := func(parent, why string, advice ...string) {
+		path.NotAttached = append(path.NotAttached, explain.NotAttached{Route: r.Ref.String(), Parent: parent, Reason: why})
+		for _, text := range advice {
+			if !slices.Contains(t.r.Advice, text) && len(path.NotAttached) <= explain.MaxAdvice {
+				t.r.Advise("%s", text)
+			}
+		}
+	}
+	if len(r.Parents) == 0 && meant(model.RouteParent{}) {
+		add("", cause.NoParents, cause.AdviseParents)
+	}
+	for _, parent := range r.Parents {
+		if why, advice := t.Conditions().Detached(r, parent); why != "" && meant(parent) {
+			add(parent.Ref.String(), why, advice...)
+			t.assumptions(parent.Ref.ObjectRef)
+			if c, ok := t.Conditions().ParentReported(r, parent).Get(model.Accepted); ok && t.Foreign {
+				path.Reported = append(path.Reported, fmt.Sprintf("%s: %s", r.Ref, cause.Quoted(c, r.Generation)))
+				if c.True {
+					t.contradiction = fmt.Sprintf("the controller reports that it has accepted %s", r.Ref)
+				}
+			}
+		}
+	}
+}
+
+// toOrphans ends a connection that is meant for routes without a served Gateway. It returns false if there are none.
+func (t approach) toOrphans() bool {
+	t.r.Gateway = &explain.GatewayPath{}
+	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
+		if r == t.to.Route || t.to.Route == nil && cause.HasHost(r, t.to.Host()) {
+			t.addNotAttached(r, func(p model.RouteParent) bool { return r == t.to.Route || !cause.OfMesh(p) })
+		}
+	}
+	all := t.r.Gateway.NotAttached
+	if len(all) == 0 {
+		t.r.Gateway = nil
+		return false
+	}
+	t.r.Refuse("nothing serves %s: %s", all[0].Route, all[0].Reason)
+	return true
+}

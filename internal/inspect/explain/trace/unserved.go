@@ -1,0 +1,229 @@
+package trace
+
+import (
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/dns"
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// explain ends a connection to an address and port at which no Service answers.
+func (u unserved) explain() {
+	a := u.r.Addr
+	if s := u.Owner(a.Addr()); s != nil && u.ofService(s) {
+		return
+	}
+	if a.Addr().IsLoopback() {
+		u.loopback()
+		return
+	}
+	if n := u.Snapshot.LocalNode(a.Addr()); n != nil {
+		u.onNode(n)
+		return
+	}
+	if u.toPod(a) {
+		return
+	}
+	if u.InServiceRange(a.Addr()) {
+		u.r.Drop("no Service has the address %s", a.Addr())
+		if u.from.unrouted() {
+			u.entrance().endUnrouted("in the range of ClusterIPs, though no Service has it")
+		}
+		u.r.Advise("`kubectl get services -A` lists all Services; a Service that was created again has a new address but " +
+			"the same name")
+		return
+	}
+	u.outside()
+}
+
+// ofService ends at the address of a Service that does not have the requested port. It returns false for an externalIP,
+// because its other ports do not belong to the Service.
+func (u unserved) ofService(s *model.Service) bool {
+	a := u.r.Addr
+	switch {
+	case !s.Proxied:
+		u.r.Service = s.Name.String()
+		u.r.Drop("Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", s.Name)
+		u.r.Advise("remove the label, and minato serves it")
+	case slices.Contains(s.ClusterIPs, a.Addr()) && u.from.unrouted():
+		u.r.Service = s.Name.String()
+		u.entrance().endUnrouted("a ClusterIP")
+		adviseOutside(u.r, s)
+	case slices.Contains(s.ClusterIPs, a.Addr()):
+		u.r.Service = s.Name.String()
+		u.r.Refuse("Service %s has no port %d/%s", s.Name, a.Port(), u.r.Protocol)
+		if u.IPTables { // it has rules only for the ports, and other packets follow the default route
+			u.r.Verdict = explain.Dropped
+		}
+		u.r.Advise("its ports are %s", explain.PortList(s))
+		advisePort(u.r, s, a.Port())
+	case slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
+		return f.Kind == model.LoadBalancer && !f.Machine && f.Addr.Addr() == a.Addr()
+	}):
+		u.r.Service = s.Name.String()
+		u.r.Drop("Service %s has no port %d/%s at its load balancer address", s.Name, a.Port(), u.r.Protocol)
+		u.r.Advise("its ports are %s", explain.PortList(s))
+		advisePort(u.r, s, a.Port())
+	default:
+		return false
+	}
+	return true
+}
+
+// advisePort recognizes two common mistakes: the wrong protocol, and the pods' port instead of the Service's port.
+func advisePort(r *explain.Result, s *model.Service, port uint16) {
+	for _, p := range s.Ports {
+		if p.NodePort == port {
+			r.Advise("%d is its NodePort, which answers only at the addresses of nodes: here the port is %d", port, p.Port)
+			return
+		}
+		if p.Port == port {
+			r.Advise("it has %d/%s: --protocol %s asks for that", p.Port, p.Protocol, p.Protocol)
+			if r.Protocol != p.Protocol.String() {
+				r.Advise("if the program expects %s, add `protocol: %s` to the port", r.Protocol, strings.ToUpper(r.Protocol))
+			}
+			return
+		}
+	}
+	for b := range s.AllBackends() {
+		if b.Addr.Port() == port {
+			for _, p := range s.Ports {
+				if p.Name == b.PortName {
+					r.Advise("%d is the pods' port (targetPort): the Service's is %d", port, p.Port)
+				}
+			}
+			return
+		}
+	}
+}
+
+// machine adds the machine that has the address as the only backend, with the client address that it sees.
+func (u unserved) machine(source, why string) {
+	c := explain.Choice{Addr: u.r.Addr, Probability: 1, Source: source, SourceWhy: why, Verdict: explain.Delivered}
+	if n := u.Snapshot.LocalNode(u.r.Addr.Addr()); n != nil {
+		c.Node = n.Name
+	}
+	u.r.Backends = []explain.Choice{c}
+}
+
+// toPod ends at a pod's own address, without a Service. It returns false if the address belongs to no pod.
+func (u unserved) toPod(a netip.AddrPort) bool {
+	node := u.NodeOfPods(a.Addr())
+	b := u.Backend(func(b *model.Backend) bool { return b.Addr.Addr() == a.Addr() && (node != nil || b.Target != "") })
+	if b == nil {
+		b = u.podBehindNothing(a, node)
+	}
+	switch {
+	case b == nil && node == nil:
+		return false
+	case b == nil:
+		u.r.Refuse("no pod has the address %s: %s, which has the range, says unreachable", a.Addr(), node.Name)
+		u.r.Advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
+		return true
+	case u.from.unrouted():
+		u.entrance().endUnrouted("a pod's address")
+		u.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` for the pod, or use `minato kubectl " +
+			"port-forward`")
+		return true
+	}
+	u.kernel().direct(a, b)
+	u.r.Even()
+	u.r.Deliver("%s is a pod's own address; no Service is involved", a.Addr())
+	return true
+}
+
+// outside ends at an address outside the cluster. The node can reach it only if it has an address of the same family.
+func (u unserved) outside() {
+	a := u.r.Addr.Addr()
+	n := u.Snapshot.NodeNamed(u.from.Node)
+	if n != nil && len(n.Addrs) > 0 && !n.Addr(a.Is6()).IsValid() {
+		u.r.Refuse("%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", a,
+			n.Name, explain.FamilyOf(a))
+		return
+	}
+	u.r.Deliver("%s is outside the cluster: no Service has it", a)
+	if u.Only != nil && a.IsPrivate() {
+		u.r.Reason = "no Service that this account may read has the address " + a.String()
+		u.r.Uncheckedf("whether a Service or a pod of another namespace has the address")
+	}
+	if n != nil {
+		u.machine(u.from.outward(n, a))
+	} else {
+		u.r.Uncheckedf(machineAnswers)
+	}
+	if u.Foreign && u.from.Kind == explain.FromLAN {
+		u.adviseAddresses(u.r.Addr)
+		u.adviseNodePorts(u.r.Addr.Port())
+	}
+}
+
+// podBehindNothing returns the pod with this address although it is not a backend of any Service. If the API cannot be
+// asked, every address in the node's pod range counts as a pod.
+func (u unserved) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Backend {
+	b := &model.Backend{Addr: a, Ready: true, Serving: true}
+	switch {
+	case node == nil && !u.Foreign:
+		return nil
+	case u.Pods == nil:
+		b.NodeName = node.Name
+		return b
+	}
+	p, ok := u.Pods.At(a.Addr())
+	if !ok && node != nil { // the API finds pods only by their first address
+		for _, other := range u.Pods.On(node.Name) {
+			if other.OtherAddr == a.Addr() {
+				p, ok = other, true
+			}
+		}
+	}
+	if !ok {
+		return nil
+	}
+	b.NodeName, b.Target = p.Node, p.Namespace+"/"+p.Name
+	return b
+}
+
+// adviseInnerServices says so if no Service of the question's namespace can be reached from outside.
+func (u unserved) adviseInnerServices() {
+	all := slices.Collect(u.Snapshot.ServicesIn(u.to.Namespace))
+	outer := func(s *model.Service) bool { return s.Type == model.TypeNodePort || s.Type == model.TypeLoadBalancer }
+	if len(all) > 0 && !slices.ContainsFunc(all, outer) {
+		u.r.Advise("no Service of namespace %s has a NodePort: to let others in, set `type: NodePort`", u.to.Namespace)
+	}
+}
+
+// adviseAddresses suggests Services that have this port at a similar address.
+func (u unserved) adviseAddresses(a netip.AddrPort) {
+	for s := range u.Snapshot.Services() {
+		for _, f := range s.Frontends {
+			if f.Kind.External() && f.Addr.Port() == a.Port() && len(u.r.Advice) < explain.MaxAdvice &&
+				dns.Similar(f.Addr.Addr().String(), a.Addr().String()) {
+				u.r.Advise("did you mean %s, which Service %s has?", f.Addr, s.Name)
+			}
+		}
+	}
+}
+
+// adviseNodePorts suggests Services that have this port number at another address.
+// Those of the question's namespace come first, and hide the others.
+func (u unserved) adviseNodePorts(port uint16) {
+	before := len(u.r.Advice)
+	for _, services := range []iter.Seq[*model.Service]{u.Snapshot.ServicesIn(u.to.Namespace), u.Snapshot.Services()} {
+		for s := range services {
+			for _, p := range s.Ports {
+				if len(u.r.Advice) < explain.MaxAdvice && p.NodePort != 0 && (p.Port == port || p.NodePort == port ||
+					u.Foreign && explain.Number(p.TargetPort) == port) {
+					u.r.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
+					u.entrance().unallocated(s)
+				}
+			}
+		}
+		if len(u.r.Advice) > before {
+			return
+		}
+	}
+}
