@@ -10,11 +10,7 @@ import (
 )
 
 func (m *mover) kubeadmConfig() (kubeadm.Config, bool) {
-	o := m.cluster.ConfigMaps[survey.System+"/"+kubeadm.ConfigMap]
-	if o == nil {
-		return kubeadm.Config{}, false
-	}
-	config, err := kubeadm.Parse(o.Data[kubeadm.Key])
+	config, err := kubeadm.Parse(m.cluster.ConfigMaps.Data(survey.System, kubeadm.ConfigMap)[kubeadm.Key])
 	return config, err == nil && config.CanDisable()
 }
 

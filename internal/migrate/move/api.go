@@ -56,6 +56,15 @@ func retryFor(ctx context.Context, m *mover, timeout time.Duration, action strin
 	}
 }
 
+// fetch is retry for a step that has a result.
+func fetch[T any](ctx context.Context, m *mover, action string, step func() (T, error)) (result T, err error) {
+	err = m.retry(ctx, action, func() (err error) {
+		result, err = step()
+		return err
+	})
+	return result, err
+}
+
 // editable is the client of one kind of object.
 type editable[T metav1.Object] interface {
 	Get(context.Context, string, metav1.GetOptions) (T, error)
@@ -92,6 +101,12 @@ func edit[T metav1.Object](ctx context.Context, m *mover, api editable[T], name 
 	return o, err
 }
 
+// amend is edit for a change that cannot fail.
+func amend[T metav1.Object](ctx context.Context, m *mover, api editable[T], name string, change func(T)) error {
+	_, err := edit(ctx, m, api, name, func(o T) error { change(o); return nil })
+	return err
+}
+
 // ownName marks the fields, pods and EndpointSlices of this package.
 const ownName = "minato-migrate"
 
@@ -122,6 +137,14 @@ func (m *mover) deletePod(ctx context.Context, p *corev1.Pod) error {
 func absentIsFine(err error) error {
 	if apierrors.IsNotFound(err) {
 		return nil
+	}
+	return err
+}
+
+// allGone takes a list of pods, and returns an error unless it is empty.
+func allGone(pods []corev1.Pod, err error) error {
+	if err == nil && len(pods) > 0 {
+		return fmt.Errorf("pod %s still runs", pods[0].Name)
 	}
 	return err
 }

@@ -161,10 +161,8 @@ func (b *balancer) markCurrent(ctx context.Context, d *appsv1.DaemonSet) error {
 		pods, err := b.pods(ctx, d.Namespace, d.Spec.Selector, "")
 		for _, p := range pods {
 			if p.Labels[key] == old && err == nil {
-				_, err = edit(ctx, b.mover, b.Client.CoreV1().Pods(p.Namespace), p.Name, func(p *corev1.Pod) error {
-					p.Labels[key] = current
-					return nil
-				})
+				err = amend(ctx, b.mover, b.Client.CoreV1().Pods(p.Namespace), p.Name,
+					func(p *corev1.Pod) { p.Labels[key] = current })
 			}
 		}
 		return absentIsFine(err)
@@ -198,11 +196,9 @@ func (b *balancer) awaitPods(ctx context.Context, node string, ready bool) error
 		if err := b.retry(ctx, "wait for DaemonSet "+d.Name+" on "+node, func() error {
 			pods, err := b.pods(ctx, d.Namespace, d.Spec.Selector, node)
 			switch {
-			case err != nil:
-				return err
-			case !ready && len(pods) > 0:
-				return fmt.Errorf("pod %s still runs", pods[0].Name)
-			case !ready || slices.ContainsFunc(pods, podReady) || !survey.Fits(d, n):
+			case err != nil || !ready:
+				return allGone(pods, err)
+			case slices.ContainsFunc(pods, podReady) || !survey.Fits(d, n):
 				return nil
 			case len(pods) == 0:
 				return errors.New("it has no pod there")

@@ -86,7 +86,7 @@ func (m *mover) runOn(ctx context.Context, node, flag string) error {
 		case err != nil || now.Status.Phase == corev1.PodSucceeded:
 			return err
 		case m.Direction == Revert && slices.ContainsFunc(now.Status.ContainerStatuses, cannotPull):
-			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !m.cluster.AgentRuns(node) {
+			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !m.cluster.MinatoPods.AgentRuns(node) {
 				return finalError{err} // the revert goes on without this pod
 			}
 			return err

@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -59,16 +60,10 @@ func (p *daemons) fence(d *appsv1.DaemonSet) error {
 	}
 	holdPods(d)
 	pod := &d.Spec.Template.Spec
-	if pod.Affinity == nil {
-		pod.Affinity = &corev1.Affinity{}
-	}
-	if pod.Affinity.NodeAffinity == nil {
-		pod.Affinity.NodeAffinity = &corev1.NodeAffinity{}
-	}
+	pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
+	pod.Affinity.NodeAffinity = cmp.Or(pod.Affinity.NodeAffinity, &corev1.NodeAffinity{})
 	required := &pod.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
-	if *required == nil {
-		*required = &corev1.NodeSelector{NodeSelectorTerms: make([]corev1.NodeSelectorTerm, 1)}
-	}
+	*required = cmp.Or(*required, &corev1.NodeSelector{NodeSelectorTerms: make([]corev1.NodeSelectorTerm, 1)})
 	off := corev1.NodeSelectorRequirement{Key: p.label, Operator: corev1.NodeSelectorOpNotIn, Values: []string{p.off}}
 	for i, term := range (*required).NodeSelectorTerms { // a node needs to match only one of them
 		if !slices.ContainsFunc(term.MatchExpressions, func(r corev1.NodeSelectorRequirement) bool {
@@ -212,13 +207,11 @@ func (p *proxy) evict(ctx context.Context, node string) error {
 
 // keepOff sets or removes the label that keeps the program off a node.
 func (p *daemons) keepOff(ctx context.Context, node string, off bool) error {
-	_, err := edit(ctx, p.mover, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) error {
+	return amend(ctx, p.mover, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
 		if delete(n.Labels, p.label); off {
 			metav1.SetMetaDataLabel(&n.ObjectMeta, p.label, p.off)
 		}
-		return nil
 	})
-	return err
 }
 
 func (p *daemons) unlabelNodes(ctx context.Context) error {
@@ -231,15 +224,14 @@ func (p *daemons) unlabelNodes(ctx context.Context) error {
 	return err
 }
 
-func (p *daemons) nodes(ctx context.Context) (all []corev1.Node, err error) {
-	err = p.retry(ctx, "list the Nodes", func() error {
-		list, err := p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-		if err == nil {
-			all = list.Items
-		}
-		return err
+func (p *daemons) nodes(ctx context.Context) ([]corev1.Node, error) {
+	list, err := fetch(ctx, p.mover, "list the Nodes", func() (*corev1.NodeList, error) {
+		return p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	})
-	return all, err
+	if err != nil {
+		return nil, err
+	}
+	return list.Items, nil
 }
 
 // inBatches works on some nodes at a time, and stops after a batch with an error.

@@ -2,7 +2,6 @@ package move
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -53,28 +52,26 @@ func (d deployments) rollOut(ctx context.Context, o *appsv1.Deployment, change f
 
 // awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
 // gets queries.
-func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (pod *corev1.Pod, err error) {
-	err = d.retry(ctx, "wait for Deployment "+o.Name, func() error {
+func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*corev1.Pod, error) {
+	return fetch(ctx, d.mover, "wait for Deployment "+o.Name, func() (*corev1.Pod, error) {
 		now, err := d.Client.AppsV1().Deployments(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		pods, err := d.podsOf(ctx, now)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil })
 		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
-			return notReady(&pods[i])
+			return nil, notReady(&pods[i])
 		}
 		if n, s := survey.Replicas(now), now.Status; s.ObservedGeneration < now.Generation || len(pods) == 0 ||
 			s.Replicas != n || s.UpdatedReplicas != n || s.AvailableReplicas != n {
-			return fmt.Errorf("%d of %d pods are new and available", min(s.UpdatedReplicas, s.AvailableReplicas), n)
+			return nil, fmt.Errorf("%d of %d pods are new and available", min(s.UpdatedReplicas, s.AvailableReplicas), n)
 		}
-		pod = &pods[max(0, slices.IndexFunc(pods, func(p corev1.Pod) bool { return labelled(p.Labels) }))]
-		return nil
+		return &pods[max(0, slices.IndexFunc(pods, func(p corev1.Pod) bool { return labelled(p.Labels) }))], nil
 	})
-	return pod, err
 }
 
 // scaleToZero stops a Deployment, and waits until its pods are gone.
@@ -82,13 +79,7 @@ func (d deployments) scaleToZero(ctx context.Context, o *appsv1.Deployment) erro
 	if err := d.editDeployment(ctx, o, removeReplicas); err != nil {
 		return err
 	}
-	return d.retry(ctx, "stop Deployment "+o.Name, func() error {
-		pods, err := d.podsOf(ctx, o)
-		if err == nil && len(pods) > 0 {
-			err = errors.New("pod " + pods[0].Name + " still runs")
-		}
-		return err
-	})
+	return d.retry(ctx, "stop Deployment "+o.Name, func() error { return allGone(d.podsOf(ctx, o)) })
 }
 
 func removeReplicas(o *appsv1.Deployment) error {

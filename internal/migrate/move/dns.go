@@ -72,9 +72,8 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 		}
 	}
 	d.say("dns: giving queries to pod %s", pod.Name)
-	if _, err := edit(ctx, d.mover, d.Client.CoreV1().Pods(survey.System), pod.Name, func(p *corev1.Pod) error {
+	if err := amend(ctx, d.mover, d.Client.CoreV1().Pods(survey.System), pod.Name, func(p *corev1.Pod) {
 		metav1.SetMetaDataLabel(&p.ObjectMeta, survey.DNSLabel, survey.DNSValue)
-		return nil
 	}); err != nil {
 		return err
 	}
@@ -95,11 +94,10 @@ func (d dns) stopMinato(ctx context.Context) error {
 	if d.own == nil {
 		return nil
 	}
-	var pods []corev1.Pod
-	if err := d.retry(ctx, "list the pods of "+survey.DNSName, func() (err error) {
-		pods, err = d.podsOf(ctx, d.own)
-		return err
-	}); err != nil {
+	pods, err := fetch(ctx, d.mover, "list the pods of "+survey.DNSName, func() ([]corev1.Pod, error) {
+		return d.podsOf(ctx, d.own)
+	})
+	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(pods, func(p corev1.Pod) bool { return labelled(p.Labels) }) {
@@ -139,12 +137,7 @@ func (d dns) tryCoreDNS(ctx context.Context, e *entry) error {
 func (d dns) startCoreDNS(ctx context.Context) error {
 	d.say("dns: running all pods of CoreDNS")
 	for _, o := range d.coreDNS {
-		if err := d.rollOut(ctx, o, func(o *appsv1.Deployment) error {
-			if survey.Replicas(o) == 0 {
-				rememberReplicas(o, defaultReplicas)
-			}
-			return restoreReplicas(o)
-		}); err != nil {
+		if err := d.rollOut(ctx, o, restoreOr(defaultReplicas)); err != nil {
 			return err
 		}
 	}
@@ -210,4 +203,14 @@ func restoreReplicas(o *appsv1.Deployment) error {
 	o.Spec.Replicas = ptr.To(int32(n))
 	delete(o.Annotations, beforeAnnotation)
 	return nil
+}
+
+// restoreOr is restoreReplicas, but gives n replicas to a Deployment that somebody else has stopped.
+func restoreOr(n int32) func(*appsv1.Deployment) error {
+	return func(o *appsv1.Deployment) error {
+		if survey.Replicas(o) == 0 {
+			rememberReplicas(o, n)
+		}
+		return restoreReplicas(o)
+	}
 }

@@ -119,10 +119,7 @@ func (i ingress) settle(ctx context.Context) error {
 // editServices changes all Services for clients.
 func (i ingress) editServices(ctx context.Context, change func(*corev1.Service)) error {
 	for _, s := range i.Services {
-		if _, err := edit(ctx, i.mover, i.Client.CoreV1().Services(s.Namespace), s.Name, func(s *corev1.Service) error {
-			change(s)
-			return nil
-		}); err != nil {
+		if err := amend(ctx, i.mover, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
 			return err
 		}
 	}

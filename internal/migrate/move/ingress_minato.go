@@ -64,13 +64,11 @@ func (p minatoPods) unmarkUsed(ctx context.Context) error {
 // editSettings changes the namespace and the ConfigMaps of ingress-nginx.
 func (p minatoPods) editSettings(ctx context.Context, change func(*metav1.ObjectMeta)) error {
 	core := p.Client.CoreV1()
-	_, err := edit(ctx, p.mover, core.Namespaces(), p.namespace(),
-		func(o *corev1.Namespace) error { change(&o.ObjectMeta); return nil })
+	err := amend(ctx, p.mover, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
 	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
 		if name, _ := model.ParseObjectName(p.Old.Flags.Value(flag)); name.Name != "" && err == nil {
-			_, err = edit(ctx, p.mover, core.ConfigMaps(name.Namespace), name.Name,
-				func(o *corev1.ConfigMap) error { change(&o.ObjectMeta); return nil })
-			err = absentIsFine(err)
+			err = absentIsFine(amend(ctx, p.mover, core.ConfigMaps(name.Namespace), name.Name,
+				func(o *corev1.ConfigMap) { change(&o.ObjectMeta) }))
 		}
 	}
 	return err
@@ -136,7 +134,7 @@ func ensure[T metav1.Object](ctx context.Context, m *mover, api creatable[T], o 
 		return err
 	})
 	if exists {
-		_, err = edit(ctx, m, api, o.GetName(), func(o T) error { change(o); return nil })
+		return amend(ctx, m, api, o.GetName(), change)
 	}
 	return err
 }
@@ -173,8 +171,8 @@ func (p minatoPods) drain(ctx context.Context) error {
 	var suffixes []string
 	for _, s := range p.Services {
 		for _, family := range familiesOf(s) {
-			_, err := edit(ctx, p.mover, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
-				func(o *discoveryv1.EndpointSlice) error {
+			err := amend(ctx, p.mover, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
+				func(o *discoveryv1.EndpointSlice) {
 					metav1.SetMetaDataLabel(&o.ObjectMeta, discoveryv1.LabelManagedBy, ownName)
 					o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e discoveryv1.Endpoint) bool {
 						return !ptr.Deref(e.Conditions.Serving, true) || p.Pods == nil
@@ -182,7 +180,6 @@ func (p minatoPods) drain(ctx context.Context) error {
 					for i := range o.Endpoints {
 						o.Endpoints[i].Conditions = terminating()
 					}
-					return nil
 				})
 			if err == nil {
 				suffixes = append(suffixes, sliceSuffix(family))

@@ -99,12 +99,7 @@ func (p nginxPods) drain(ctx context.Context) error {
 // run starts the pods, and waits until they are ready.
 func (p nginxPods) run(ctx context.Context) error {
 	if d, ok := p.Old.Object.(*appsv1.Deployment); ok {
-		if err := p.rollOut(ctx, d, func(o *appsv1.Deployment) error {
-			if survey.Replicas(o) == 0 {
-				rememberReplicas(o, 1)
-			}
-			return restoreReplicas(o)
-		}); err != nil {
+		if err := p.rollOut(ctx, d, restoreOr(1)); err != nil {
 			return err
 		}
 		return p.editDeployment(ctx, d, disown)
@@ -135,19 +130,15 @@ func (p nginxPods) halt(ctx context.Context) (err error) {
 	if d, ok := p.Old.Object.(*appsv1.Deployment); ok {
 		err = p.editDeployment(ctx, d, removeReplicas)
 	} else {
-		_, err = edit(ctx, p.mover, p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName(),
-			func(d *appsv1.DaemonSet) error { d.Spec.Template.Spec.NodeName = survey.Parked; return nil })
+		err = amend(ctx, p.mover, p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName(),
+			func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeName = survey.Parked })
 	}
 	if err != nil {
 		return err
 	}
 	grace := time.Duration(ptr.Deref(p.Old.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
 	return retryFor(ctx, p.mover, p.Timeout+grace, "stop ingress-nginx", func() error {
-		pods, err := p.livePods(ctx, p.namespace(), p.Old.Selector)
-		if err == nil && len(pods) > 0 {
-			err = errors.New("pod " + pods[0].Name + " still runs")
-		}
-		return err
+		return allGone(p.livePods(ctx, p.namespace(), p.Old.Selector))
 	})
 }
 

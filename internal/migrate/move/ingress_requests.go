@@ -146,12 +146,7 @@ func (r requests) verify(ctx context.Context, e *entry, what string) error {
 			r.say("differs: %s", line)
 		}
 	}
-	if len(worse) > 0 {
-		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Of(len(worse), "request"),
-			strings.Join(worse, "\n"))
-	}
-	r.say("verified: %s", what)
-	return nil
+	return r.conclude(what, "request", worse)
 }
 
 // worseAnswer counts an answer that is more open too, but only in a switch: on the way back, ingress-nginx is right.

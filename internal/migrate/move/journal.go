@@ -35,10 +35,7 @@ type entry struct {
 }
 
 func (m *mover) journal() map[string]string {
-	if journal := m.cluster.ConfigMaps[survey.System+"/"+survey.Journal]; journal != nil {
-		return journal.Data
-	}
-	return nil
+	return m.cluster.ConfigMaps.Data(survey.System, survey.Journal)
 }
 
 // begin returns the entry of an interrupted move in the same direction, or else writes a new one.

@@ -175,8 +175,13 @@ func (m *mover) compare(ctx context.Context, e *entry, what string,
 			m.say("differs: %s", d)
 		}
 	}
+	return m.conclude(what, "probe", worse)
+}
+
+// conclude ends a verification. worse has a line for each probe or request that is worse than before the move.
+func (m *mover) conclude(what, unit string, worse []string) error {
 	if len(worse) > 0 {
-		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Of(len(worse), "probe"),
+		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Of(len(worse), unit),
 			strings.Join(worse, "\n"))
 	}
 	m.say("verified: %s", what)

@@ -180,7 +180,7 @@ func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
 	}
 	err := inBatches(ctx, nodes, func(node string) error {
 		err := p.other.awaitServing(ctx, node)
-		if err != nil && (!errors.Is(err, errNoImage) || p.cluster.AgentRuns(node)) {
+		if err != nil && (!errors.Is(err, errNoImage) || p.cluster.MinatoPods.AgentRuns(node)) {
 			return err
 		}
 		// Rules without their program go stale, so an interruption waits until they are gone.

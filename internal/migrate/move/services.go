@@ -77,12 +77,10 @@ func (d dns) services(ctx context.Context) (all []*corev1.Service, err error) {
 	return all, nil
 }
 
-func (d dns) service(ctx context.Context, name string) (s *corev1.Service, err error) {
-	err = d.retry(ctx, "read Service "+name, func() (err error) {
-		s, err = d.Client.CoreV1().Services(survey.System).Get(ctx, name, metav1.GetOptions{})
-		return err
+func (d dns) service(ctx context.Context, name string) (*corev1.Service, error) {
+	return fetch(ctx, d.mover, "read Service "+name, func() (*corev1.Service, error) {
+		return d.Client.CoreV1().Services(survey.System).Get(ctx, name, metav1.GetOptions{})
 	})
-	return s, err
 }
 
 func endpointSlices(ctx context.Context, m *mover, namespace, service string) ([]discoveryv1.EndpointSlice, error) {
@@ -136,10 +134,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 		if err := d.retry(ctx, "keep the endpoints of Service "+name, keep); err != nil {
 			return err
 		}
-		if _, err := edit(ctx, d.mover, d.Client.CoreV1().Services(survey.System), name, func(s *corev1.Service) error {
-			change(s)
-			return nil
-		}); err != nil {
+		if err := amend(ctx, d.mover, d.Client.CoreV1().Services(survey.System), name, change); err != nil {
 			return err
 		}
 		if err := d.awaitEndpoint(ctx, name, after.Spec.Selector); err != nil {

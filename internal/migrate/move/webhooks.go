@@ -29,18 +29,18 @@ func (m *mover) editWebhooks(ctx context.Context, behind func(*corev1.Service) b
 		})
 	}
 	api := m.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
-	var all *admissionv1.ValidatingWebhookConfigurationList
-	if err := m.retry(ctx, "list the admission webhooks", func() (err error) {
-		all, err = api.List(ctx, metav1.ListOptions{})
-		return err
-	}); err != nil {
+	all, err := fetch(ctx, m, "list the admission webhooks",
+		func() (*admissionv1.ValidatingWebhookConfigurationList, error) {
+			return api.List(ctx, metav1.ListOptions{})
+		})
+	if err != nil {
 		return err
 	}
 	for _, o := range all.Items {
 		if !slices.ContainsFunc(o.Webhooks, answered) {
 			continue
 		}
-		if _, err := edit(ctx, m, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) error {
+		if err := amend(ctx, m, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
 			changed := strings.Fields(o.Annotations[beforeAnnotation])
 			for i, w := range o.Webhooks {
 				if answered(w) {
@@ -50,7 +50,6 @@ func (m *mover) editWebhooks(ctx context.Context, behind func(*corev1.Service) b
 			if delete(o.Annotations, beforeAnnotation); len(changed) > 0 {
 				annotate(o, beforeAnnotation, strings.Join(changed, " "))
 			}
-			return nil
 		}); err != nil {
 			return fmt.Errorf("change the admission webhook: %w", err)
 		}

@@ -58,7 +58,7 @@ func (c *Cluster) Distribution() Distribution {
 			return RKE
 		}
 	}
-	if c.data(System, kubeadm.ConfigMap) != nil {
+	if c.ConfigMaps.Data(System, kubeadm.ConfigMap) != nil {
 		return Kubeadm
 	}
 	return Unknown
@@ -116,7 +116,7 @@ func (c *checker) addReapplied(component Component, object string) {
 }
 
 func checkKubeadm(c *checker) {
-	text, found := c.data(System, kubeadm.ConfigMap)[kubeadm.Key]
+	text, found := c.ConfigMaps.Data(System, kubeadm.ConfigMap)[kubeadm.Key]
 	if !found {
 		return
 	}

@@ -18,9 +18,9 @@ import (
 )
 
 // dnsLabels returns the labels of minato's DNS pods after the switch.
-func (c *Cluster) dnsLabels() labels.Set {
+func (w *Workloads) dnsLabels() labels.Set {
 	all := labels.Set{NameLabel: DNSName, DNSLabel: DNSValue}
-	if d := c.MinatoDNS(); d != nil {
+	if d := w.MinatoDNS(); d != nil {
 		return labels.Merge(d.Spec.Template.Labels, all)
 	}
 	return all
@@ -91,11 +91,11 @@ func checkDNS(c *checker) {
 }
 
 // missesMinato says why a DNS Service would not send queries to minato's pods, or returns "".
-func (c *Cluster) missesMinato(s *corev1.Service) string {
+func (w *Workloads) missesMinato(s *corev1.Service) string {
 	if SelectsAgents(s) { // the switch sets its selector and ports
 		return ""
 	}
-	if len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(c.dnsLabels()) {
+	if len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(w.dnsLabels()) {
 		return "its selector is {" + labels.Set(s.Spec.Selector).String() + "}"
 	}
 	for _, p := range s.Spec.Ports {
@@ -127,7 +127,7 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 	}
 	if names := configMapsOf(&d.Spec.Template.Spec); !slices.Contains(names, source.DNSConfigName) {
 		level := Blocks
-		if c.data(System, source.DNSConfigName) != nil {
+		if c.ConfigMaps.Data(System, source.DNSConfigName) != nil {
 			level = Differs
 		}
 		c.add(level, DNS, "corefile", nameOf(d)+" does not use ConfigMap coredns, and minato reads no other one",
@@ -140,14 +140,14 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 }
 
 // dnsConfig returns the files that minato's DNS would read.
-func (c *Cluster) dnsConfig() *model.DNSConfig {
-	main := c.data(System, source.DNSConfigName)
+func (m ConfigMaps) dnsConfig() *model.DNSConfig {
+	main := m.Data(System, source.DNSConfigName)
 	if main == nil { // the user will copy this one
-		main = c.data(System, source.RKE2DNSConfigName)
+		main = m.Data(System, source.RKE2DNSConfigName)
 	}
 	config := &model.DNSConfig{Corefile: main["Corefile"], Custom: map[string]string{}}
 	maps.Copy(config.Custom, main)
-	maps.Copy(config.Custom, c.data(System, source.DNSConfigCustomName))
+	maps.Copy(config.Custom, m.Data(System, source.DNSConfigCustomName))
 	delete(config.Custom, "Corefile")
 	return config
 }
@@ -160,7 +160,7 @@ func getsQueries(d *appsv1.Deployment) bool {
 // checkCorefile reports the lines that minato does not carry out. Clients would get other answers, so these lines block
 // until minato has replaced CoreDNS.
 func checkCorefile(c *checker) {
-	config := c.dnsConfig()
+	config := c.ConfigMaps.dnsConfig()
 	if config.Corefile == "" && len(config.Custom) == 0 {
 		return
 	}

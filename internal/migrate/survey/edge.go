@@ -22,7 +22,7 @@ func (c *Cluster) balancerSetting(key string) string {
 		return ""
 	}
 	flag, _ := Flag(&agents[0].Spec.Template.Spec.Containers[0], key)
-	return cmp.Or(flag, c.agentSetting(agents[0], key))
+	return cmp.Or(flag, c.ConfigMaps.agentSetting(agents[0], key))
 }
 
 // PoolNamespace returns the namespace in which the agents look for pools, and for MetalLB.
@@ -32,15 +32,15 @@ func (c *Cluster) PoolNamespace() string {
 
 // oldPools returns the pools in the format of MetalLB up to v0.12.
 func (c *Cluster) oldPools() string {
-	return c.data(c.PoolNamespace(), source.PoolConfigName)["config"]
+	return c.ConfigMaps.Data(c.PoolNamespace(), source.PoolConfigName)["config"]
 }
 
 // hasPools reports whether load balancer addresses are configured in MetalLB's way.
 func (c *Cluster) hasPools() bool { return len(c.Custom[metalLBPools]) > 0 || c.oldPools() != "" }
 
 // speakers returns the DaemonSets of MetalLB. Charts give their containers and labels various names.
-func (c *Cluster) speakers() []*appsv1.DaemonSet {
-	return where(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
+func (w *Workloads) speakers() []*appsv1.DaemonSet {
+	return where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		pod := &d.Spec.Template.Spec
 		return hasRivalLabel(d) && containerOf(pod, "speaker") != nil || len(pod.Containers) > 0 &&
 			slices.ContainsFunc(pod.Containers[0].Env, func(v corev1.EnvVar) bool { return v.Name == "METALLB_NODE_NAME" })

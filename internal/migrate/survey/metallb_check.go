@@ -69,7 +69,7 @@ func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 			"the operator of "+owner.Kind+" "+owner.Name+" would start "+nameOf(d)+" again",
 			"scale the operator to 0, and switch with --force")
 	}
-	if bgpMode(d) == frrMode && strings.TrimSpace(c.data(d.Namespace, frrExtras)["extras"]) != "" {
+	if bgpMode(d) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, frrExtras)["extras"]) != "" {
 		c.add(Blocks, LoadBalancer, "frr", "minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtras+
 			" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
 	}

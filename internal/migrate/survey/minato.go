@@ -65,7 +65,7 @@ func checkMinato(c *checker) {
 		if component != LoadBalancer { // the agents are reported as the proxy
 			checkPods(c, component)
 		}
-		if command := c.unfinished(component); command != "" {
+		if command := c.ConfigMaps.unfinished(component); command != "" {
 			c.add(Differs, component, TopicUnfinished, "a move is under way, or was interrupted",
 				"finish it with `"+command+"`")
 		}
@@ -87,8 +87,8 @@ func Command(direction string, components []Component, classes []string) string 
 }
 
 // unfinished returns the command that continues an interrupted move of a component, or "".
-func (c *Cluster) unfinished(component Component) string {
-	journal := c.data(System, Journal)
+func (m ConfigMaps) unfinished(component Component) string {
+	journal := m.Data(System, Journal)
 	for _, key := range slices.Sorted(maps.Keys(journal)) {
 		entry := struct {
 			Direction  string
@@ -116,7 +116,7 @@ func (c *checker) next() string {
 	}
 	open = slices.DeleteFunc(open, func(job Component) bool { return slices.Contains(c.report.Blocked, job) })
 	for _, job := range []Component{Ingress, LoadBalancer, DNS, Proxy} {
-		command := c.unfinished(job)
+		command := c.ConfigMaps.unfinished(job)
 		named := func(blocked Component) bool { return strings.Contains(command, string(blocked)) }
 		switch {
 		case strings.Contains(command, "--switch") && slices.ContainsFunc(c.report.Blocked, named):

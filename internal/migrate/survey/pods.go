@@ -15,8 +15,8 @@ const TopicPods = "pods"
 const ingressName = "minato-ingress"
 
 // podsOf returns the pods of one of minato's workloads, except those that have ended.
-func (c *Cluster) podsOf(workload string) []*corev1.Pod {
-	return where(c.MinatoPods, func(p *corev1.Pod) bool {
+func (all Pods) podsOf(workload string) []*corev1.Pod {
+	return where(all, func(p *corev1.Pod) bool {
 		return p.Labels[NameLabel] == workload && p.Status.Phase != corev1.PodFailed
 	})
 }
@@ -41,7 +41,7 @@ func runs(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !s
 
 // checkPods reports the first pod that cannot start. The others mostly have the same reason.
 func checkPods(c *checker, component Component) {
-	pods := c.podsOf(map[Component]string{Proxy: AgentName, DNS: DNSName, Ingress: ingressName}[component])
+	pods := c.MinatoPods.podsOf(map[Component]string{Proxy: AgentName, DNS: DNSName, Ingress: ingressName}[component])
 	if i := slices.IndexFunc(pods, stuck); i >= 0 {
 		c.add(Blocks, component, TopicPods, "pod "+nameOf(pods[i])+" cannot start: "+whyStuck(pods[i]),
 			`correct the image or the settings; see "Troubleshooting" in docs/install.md`)
@@ -51,22 +51,22 @@ func checkPods(c *checker, component Component) {
 // Down reports whether the workload AgentName or DNSName is not installed, or has no pod that runs because its pods
 // cannot start.
 func (c *Cluster) Down(workload string) bool {
-	pods := c.podsOf(workload)
+	pods := c.MinatoPods.podsOf(workload)
 	return workload == AgentName && len(c.Agents()) == 0 || workload == DNSName && c.MinatoDNS() == nil ||
 		slices.ContainsFunc(pods, stuck) && !slices.ContainsFunc(pods, runs)
 }
 
-func (c *Cluster) agentsOn(node string) []*corev1.Pod {
-	return slices.DeleteFunc(c.podsOf(AgentName), func(p *corev1.Pod) bool { return p.Spec.NodeName != node })
+func (all Pods) agentsOn(node string) []*corev1.Pod {
+	return slices.DeleteFunc(all.podsOf(AgentName), func(p *corev1.Pod) bool { return p.Spec.NodeName != node })
 }
 
 // AgentRuns reports whether an agent runs on a node.
-func (c *Cluster) AgentRuns(node string) bool { return slices.ContainsFunc(c.agentsOn(node), runs) }
+func (all Pods) AgentRuns(node string) bool { return slices.ContainsFunc(all.agentsOn(node), runs) }
 
 // AgentNeverStarted reports whether a node's first agent is still pending. A pod that is much younger than its
 // DaemonSet may have replaced one that has written rules.
 func (c *Cluster) AgentNeverStarted(node string) bool {
-	pods := c.agentsOn(node)
+	pods := c.MinatoPods.agentsOn(node)
 	return len(pods) == 1 && pods[0].Status.Phase == corev1.PodPending &&
 		slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
 			return pods[0].CreationTimestamp.Sub(d.CreationTimestamp.Time).Abs() < time.Minute

@@ -48,7 +48,7 @@ func checkPolicies(c *checker) {
 			"allow egress for pods with "+NameLabel+"="+DNSName)
 	}
 	checkIngressPolicies(c)
-	if n := c.customPolicies(); n > 0 {
+	if n := c.Custom.policies(); n > 0 {
 		c.add(Differs, DNS, "policy", "not checked: "+plural.Of(n, "policy object")+" of Calico or Cilium",
 			"make sure that they select the DNS pods by k8s-app=kube-dns alone")
 	}
@@ -98,13 +98,12 @@ func checkIngressPolicies(c *checker) {
 	}
 }
 
-func (c *Cluster) customPolicies() int {
-	return len(c.Custom[calicoPolicies]) + len(c.Custom[calicoGlobal]) + len(c.Custom[ciliumPolicies]) +
-		len(c.Custom[ciliumGlobal])
+func (all Custom) policies() int {
+	return len(all[calicoPolicies]) + len(all[calicoGlobal]) + len(all[ciliumPolicies]) + len(all[ciliumGlobal])
 }
 
 // MayFilter reports whether policies may limit the traffic of pods in a namespace.
 func (c *Cluster) MayFilter(namespace string) bool {
-	return !c.knowsAll() || c.customPolicies() > 0 ||
+	return !c.knowsAll() || c.Custom.policies() > 0 ||
 		slices.ContainsFunc(c.Policies, func(p networkingv1.NetworkPolicy) bool { return p.Namespace == namespace })
 }

@@ -70,8 +70,8 @@ func Flag(c *corev1.Container, name string) (value string, found bool) {
 }
 
 // running returns the DaemonSets for Linux that have a program.
-func (c *Cluster) running(program string) []*appsv1.DaemonSet {
-	return where(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
+func (w *Workloads) running(program string) []*appsv1.DaemonSet {
+	return where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		pod := &d.Spec.Template.Spec
 		return containerOf(pod, program) != nil && pod.NodeSelector[corev1.LabelOSStable] != "windows"
 	})
@@ -89,8 +89,8 @@ func AnyRuns(sets []*appsv1.DaemonSet) bool {
 }
 
 // KubeProxies returns the DaemonSets of kube-proxy for Linux, also stopped ones.
-func (c *Cluster) KubeProxies() []*appsv1.DaemonSet {
-	return slices.DeleteFunc(c.running("kube-proxy"), func(d *appsv1.DaemonSet) bool {
+func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
+	return slices.DeleteFunc(w.running("kube-proxy"), func(d *appsv1.DaemonSet) bool {
 		return !d.Spec.Template.Spec.HostNetwork
 	})
 }
@@ -106,13 +106,13 @@ func (c *Cluster) StaticKubeProxies() []*corev1.Pod {
 // Agents returns the DaemonSets of minato-agent. Their image is run on the nodes, and any tenant can create such a
 // DaemonSet. So one counts only if the cluster admits its pods to the host's network, or in a namespace of
 // administrators: kube-system, minato-system, or the one that minato-dns names.
-func (c *Cluster) Agents() []*appsv1.DaemonSet {
+func (w *Workloads) Agents() []*appsv1.DaemonSet {
 	trusted := []string{System, "minato-system"}
-	if d := c.MinatoDNS(); d != nil {
+	if d := w.MinatoDNS(); d != nil {
 		namespace, _ := Flag(&d.Spec.Template.Spec.Containers[0], "agent-namespace")
 		trusted = append(trusted, namespace)
 	}
-	return where(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
+	return where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		return d.Spec.Template.Labels[NameLabel] == AgentName && (slices.Contains(trusted, d.Namespace) ||
 			d.Spec.Template.Spec.HostNetwork && d.Status.CurrentNumberScheduled > 0)
 	})
@@ -123,7 +123,7 @@ func (c *Cluster) Agents() []*appsv1.DaemonSet {
 func (c *Cluster) Components(agents *appsv1.DaemonSet) []Component {
 	text, found := Flag(&corev1.Container{Args: agents.Spec.Template.Spec.Containers[0].Args}, "components")
 	if !found {
-		text = c.agentSetting(agents, "components")
+		text = c.ConfigMaps.agentSetting(agents, "components")
 	}
 	if text == "" {
 		return []Component{Proxy, DNS, LoadBalancer, Ingress}
@@ -136,13 +136,13 @@ func (c *Cluster) Components(agents *appsv1.DaemonSet) []Component {
 }
 
 // agentSetting returns a key of the agents' configuration file, with commas between the values of a list.
-func (c *Cluster) agentSetting(agents *appsv1.DaemonSet, key string) string {
-	return strings.Join(c.setting(agents.Namespace, &agents.Spec.Template.Spec, key), ",")
+func (m ConfigMaps) agentSetting(agents *appsv1.DaemonSet, key string) string {
+	return strings.Join(m.setting(agents.Namespace, &agents.Spec.Template.Spec, key), ",")
 }
 
 // setting returns the values of a key in the configuration file of minato's pods.
-func (c *Cluster) setting(namespace string, pod *corev1.PodSpec, key string) (values []string) {
-	_, text := c.configFile(namespace, pod, &pod.Containers[0])
+func (m ConfigMaps) setting(namespace string, pod *corev1.PodSpec, key string) (values []string) {
+	_, text := m.configFile(namespace, pod, &pod.Containers[0])
 	for documents := yaml.NewDecoder(strings.NewReader(text)); ; {
 		var settings map[string]yaml.Node
 		if documents.Decode(&settings) != nil { // also at the end; the agent itself reports a broken file
@@ -158,10 +158,10 @@ func (c *Cluster) setting(namespace string, pod *corev1.PodSpec, key string) (va
 }
 
 // configFile returns the file that a container's flag --config names, and the ConfigMap that has it.
-func (c *Cluster) configFile(namespace string, pod *corev1.PodSpec, of *corev1.Container) (configMap, text string) {
+func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, of *corev1.Container) (configMap, text string) {
 	file, _ := Flag(of, "config")
 	for _, name := range configMapsOf(pod) {
-		if text, ok := c.data(namespace, name)[path.Base(file)]; ok {
+		if text, ok := m.Data(namespace, name)[path.Base(file)]; ok {
 			return name, text
 		}
 	}
@@ -169,17 +169,17 @@ func (c *Cluster) configFile(namespace string, pod *corev1.PodSpec, of *corev1.C
 }
 
 // CoreDNS returns the Deployments of other programs whose pods have the label of the cluster's DNS.
-func (c *Cluster) CoreDNS() []*appsv1.Deployment {
-	return where(c.Deployments, func(d *appsv1.Deployment) bool {
+func (w *Workloads) CoreDNS() []*appsv1.Deployment {
+	return where(w.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Namespace == System && d.Spec.Template.Labels[DNSLabel] == DNSValue && d.Name != DNSName
 	})
 }
 
 // MinatoDNS returns the Deployment of minato's DNS pods, or nil.
-func (c *Cluster) MinatoDNS() *appsv1.Deployment {
-	for i, d := range c.Deployments {
+func (w *Workloads) MinatoDNS() *appsv1.Deployment {
+	for i, d := range w.Deployments {
 		if d.Namespace == System && d.Name == DNSName {
-			return &c.Deployments[i]
+			return &w.Deployments[i]
 		}
 	}
 	return nil
@@ -190,9 +190,9 @@ func Replicas(d *appsv1.Deployment) int32 { return ptr.Deref(d.Spec.Replicas, 1)
 
 // DNSAutoscalers returns the Deployments of cluster-proportional-autoscaler that set the replicas of CoreDNS. They
 // would start it again. A HorizontalPodAutoscaler does not: it leaves a Deployment without replicas alone.
-func (c *Cluster) DNSAutoscalers() []*appsv1.Deployment {
-	coreDNS := c.CoreDNS()
-	return where(c.Deployments, func(d *appsv1.Deployment) bool {
+func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
+	coreDNS := w.CoreDNS()
+	return where(w.Deployments, func(d *appsv1.Deployment) bool {
 		return slices.ContainsFunc(d.Spec.Template.Spec.Containers, func(container corev1.Container) bool {
 			target, _ := Flag(&container, "target")
 			namespace, named := Flag(&container, "namespace")

@@ -120,7 +120,7 @@ func readiness(d *appsv1.DaemonSet) string {
 // checkProxySettings reports the settings of a kube-proxy, and returns its mode.
 func checkProxySettings(c *checker, namespace string, pod *corev1.PodSpec) string {
 	container := containerOf(pod, "kube-proxy")
-	configMap, text := c.configFile(namespace, pod, container)
+	configMap, text := c.ConfigMaps.configFile(namespace, pod, container)
 	file, found := Flag(container, "config")
 	if !found { // with a file, kube-proxy ignores its flags
 		text = configFromFlags(container)
@@ -156,15 +156,15 @@ func checkProxySettings(c *checker, namespace string, pod *corev1.PodSpec) strin
 			"Connections that are open in IPVS end when its rules are removed", "")
 	}
 	if at := s.config.Proxy.NodePorts; !followed && s.config.Localhost && !at.Primary && len(at.Ranges) == 0 &&
-		!slices.ContainsFunc(c.Agents(), c.servesLocalhost) {
+		!slices.ContainsFunc(c.Agents(), c.ConfigMaps.servesLocalhost) {
 		c.add(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",
 			"if programs on the nodes use them, set `localhost-nodeports: true` below agent.config in the chart's values")
 	}
 	return s.Mode
 }
 
-func (c *Cluster) servesLocalhost(agents *appsv1.DaemonSet) bool {
-	return c.agentSetting(agents, "localhost-nodeports") == "true"
+func (m ConfigMaps) servesLocalhost(agents *appsv1.DaemonSet) bool {
+	return m.agentSetting(agents, "localhost-nodeports") == "true"
 }
 
 // checkProxyAddresses returns the keys of the settings that it has reported.
@@ -193,7 +193,7 @@ func checkOtherProxies(c *checker) {
 			"keep it, and install minato without the component proxy")
 	}
 	for _, d := range c.running("cilium-agent") {
-		mode := c.data(d.Namespace, "cilium-config")["kube-proxy-replacement"]
+		mode := c.ConfigMaps.Data(d.Namespace, "cilium-config")["kube-proxy-replacement"]
 		if slices.Contains([]string{"true", "strict", "probe"}, strings.ToLower(strings.TrimSpace(mode))) {
 			replaces("Cilium", d, "kube-proxy-replacement: "+mode)
 		} else {
@@ -202,7 +202,7 @@ func checkOtherProxies(c *checker) {
 		}
 	}
 	for _, d := range c.running("calico-node") {
-		if setting := c.calicoBPF(containerOf(&d.Spec.Template.Spec, "calico-node")); setting != "" {
+		if setting := c.Custom.calicoBPF(containerOf(&d.Spec.Template.Spec, "calico-node")); setting != "" {
 			replaces("Calico", d, "eBPF mode, by "+setting)
 		}
 	}
@@ -214,7 +214,7 @@ func checkOtherProxies(c *checker) {
 	for _, d := range c.running("antrea-agent") {
 		for _, name := range configMapsOf(&d.Spec.Template.Spec) {
 			var config struct{ AntreaProxy struct{ ProxyAll bool } }
-			if yaml.Unmarshal([]byte(c.data(d.Namespace, name)["antrea-agent.conf"]), &config) == nil &&
+			if yaml.Unmarshal([]byte(c.ConfigMaps.Data(d.Namespace, name)["antrea-agent.conf"]), &config) == nil &&
 				config.AntreaProxy.ProxyAll {
 				replaces("Antrea", d, "proxyAll: true")
 			}
@@ -226,18 +226,18 @@ func checkOtherProxies(c *checker) {
 }
 
 // calicoBPF returns the setting that turns on Calico's eBPF mode, or "".
-func (c *Cluster) calicoBPF(node *corev1.Container) string {
+func (all Custom) calicoBPF(node *corev1.Container) string {
 	for _, v := range node.Env {
 		if strings.EqualFold(v.Name, "FELIX_BPFENABLED") && strings.EqualFold(v.Value, "true") {
 			return v.Name
 		}
 	}
-	for _, o := range c.Custom[felixConfigurations] {
+	for _, o := range all[felixConfigurations] {
 		if on, _, _ := unstructured.NestedBool(o.Object, "spec", "bpfEnabled"); on {
 			return "FelixConfiguration " + o.GetName()
 		}
 	}
-	for _, o := range c.Custom[calicoInstallations] {
+	for _, o := range all[calicoInstallations] {
 		if mode, _, _ := unstructured.NestedString(o.Object, "spec", "calicoNetwork", "linuxDataplane"); mode == "BPF" {
 			return "Installation " + o.GetName()
 		}

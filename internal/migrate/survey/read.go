@@ -31,21 +31,35 @@ const System = metav1.NamespaceSystem
 
 // Cluster holds the objects that say who does the jobs of the Service layer.
 type Cluster struct {
-	Nodes       []corev1.Node
+	Workloads
+	Nodes      []corev1.Node
+	Services   []corev1.Service
+	SystemPods []corev1.Pod
+	MinatoPods Pods
+	Policies   []networkingv1.NetworkPolicy
+	Ingresses  []networkingv1.Ingress
+	Budgets    []policyv1.PodDisruptionBudget // of kube-system
+	ConfigMaps ConfigMaps
+	Custom     Custom
+	Outlooks   map[string]*Outlook // by the class of a take-over that is pending
+	Balancing  *model.Snapshot     // see ReadBalancing; nil without MetalLB
+	Unread     []error             // about objects that the account may not read
+}
+
+// Workloads say which programs are installed.
+type Workloads struct {
 	DaemonSets  []appsv1.DaemonSet
 	Deployments []appsv1.Deployment
-	Services    []corev1.Service
-	SystemPods  []corev1.Pod
-	MinatoPods  []corev1.Pod // of its three workloads
-	Policies    []networkingv1.NetworkPolicy
-	Ingresses   []networkingv1.Ingress
-	Budgets     []policyv1.PodDisruptionBudget         // of kube-system
-	ConfigMaps  map[string]*corev1.ConfigMap           // by NAMESPACE/NAME; only those that the checks need
-	Custom      map[string][]unstructured.Unstructured // by RESOURCE.GROUP
-	Outlooks    map[string]*Outlook                    // by the class of a take-over that is pending
-	Balancing   *model.Snapshot                        // see ReadBalancing; nil without MetalLB
-	Unread      []error                                // about objects that the account may not read
 }
+
+// ConfigMaps have the settings of the programs, by NAMESPACE/NAME. There are only those that the checks need.
+type ConfigMaps map[string]*corev1.ConfigMap
+
+// Pods are those of minato's three workloads.
+type Pods []corev1.Pod
+
+// Custom has the objects of other projects, by RESOURCE.GROUP.
+type Custom map[string][]unstructured.Unstructured
 
 // The custom resources that the checks read.
 const (
@@ -102,9 +116,8 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 		return nil, fmt.Errorf("read the cluster: %w", err)
 	}
 	c := &Cluster{
-		Nodes: nodes.Items, DaemonSets: sets.Items, Deployments: deployments.Items, Services: services.Items,
-		SystemPods: pods.Items, ConfigMaps: map[string]*corev1.ConfigMap{},
-		Custom: map[string][]unstructured.Unstructured{},
+		Workloads: Workloads{sets.Items, deployments.Items}, Nodes: nodes.Items, Services: services.Items,
+		SystemPods: pods.Items, ConfigMaps: ConfigMaps{}, Custom: Custom{},
 	}
 	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, all); c.found("NetworkPolicies", err) {
 		c.Policies = list.Items
@@ -204,10 +217,10 @@ func configMapsOf(pod *corev1.PodSpec) (names []string) {
 	return names
 }
 
-// data returns the files of a ConfigMap, or none.
-func (c *Cluster) data(namespace, name string) map[string]string {
-	if m := c.ConfigMaps[namespace+"/"+name]; m != nil {
-		return m.Data
+// Data returns the files of a ConfigMap, or none.
+func (m ConfigMaps) Data(namespace, name string) map[string]string {
+	if o := m[namespace+"/"+name]; o != nil {
+		return o.Data
 	}
 	return nil
 }

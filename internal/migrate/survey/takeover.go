@@ -41,22 +41,22 @@ type Controller struct {
 }
 
 // controllers returns the installations of ingress-nginx, also stopped ones.
-func (c *Cluster) controllers() []*Controller { return c.controllersWith(c.data) }
+func (c *Cluster) controllers() []*Controller { return c.controllersWith(c.ConfigMaps.Data) }
 
 // controllersWith takes the ConfigMaps with the variables of their flags from data.
-func (c *Cluster) controllersWith(data func(namespace, name string) map[string]string) (all []*Controller) {
+func (w *Workloads) controllersWith(data func(namespace, name string) map[string]string) (all []*Controller) {
 	add := func(o metav1.Object, selector *metav1.LabelSelector, t *corev1.PodTemplateSpec, stopped bool) {
 		if p := installation.FindProgram(&t.Spec); p != nil {
 			flags := p.Flags(o.GetNamespace(), func(name string) map[string]string { return data(o.GetNamespace(), name) })
 			all = append(all, &Controller{o, selector, t, flags, stopped, p.Container})
 		}
 	}
-	for i := range c.Deployments {
-		d := &c.Deployments[i]
+	for i := range w.Deployments {
+		d := &w.Deployments[i]
 		add(d, d.Spec.Selector, &d.Spec.Template, Replicas(d) == 0)
 	}
-	for i := range c.DaemonSets {
-		d := &c.DaemonSets[i]
+	for i := range w.DaemonSets {
+		d := &w.DaemonSets[i]
 		add(d, d.Spec.Selector, &d.Spec.Template, Stopped(d))
 	}
 	return all
@@ -105,18 +105,18 @@ type TakeOver struct {
 
 // ingressDeployments returns the Deployments of minato's Ingress pods. A switch gives them the traffic, so they count
 // only in the namespaces of administrators.
-func (c *Cluster) ingressDeployments() []*appsv1.Deployment {
+func (w *Workloads) ingressDeployments() []*appsv1.Deployment {
 	trusted := []string{System, "minato-system"}
-	for _, d := range c.Agents() {
+	for _, d := range w.Agents() {
 		trusted = append(trusted, d.Namespace)
 	}
-	return where(c.Deployments, func(d *appsv1.Deployment) bool {
+	return where(w.Deployments, func(d *appsv1.Deployment) bool {
 		return d.Spec.Template.Labels[NameLabel] == ingressName && slices.Contains(trusted, d.Namespace)
 	})
 }
 
 // policyOf returns the settings of Ingress pods. The pods themselves report invalid ones.
-func (c *Cluster) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
+func (m ConfigMaps) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
 	boolean := func(field *bool) func(string) error {
 		return func(v string) (err error) { *field, err = strconv.ParseBool(v); return err }
 	}
@@ -126,7 +126,7 @@ func (c *Cluster) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
 		"share-hosts": boolean(&p.ShareHosts), "ssl-passthrough": boolean(&p.SSLPassthrough),
 		"disable-svc-external-name": boolean(&p.NoExternalNames),
 	} {
-		for _, value := range c.setting(d.Namespace, &d.Spec.Template.Spec, key) {
+		for _, value := range m.setting(d.Namespace, &d.Spec.Template.Spec, key) {
 			_ = add(value)
 		}
 	}
@@ -137,7 +137,7 @@ func (c *Cluster) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
 func (c *Cluster) TakeOvers() (all []*TakeOver) {
 	byClass, controllers := map[string]*TakeOver{}, c.controllers()
 	for _, d := range c.ingressDeployments() {
-		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Pods: d, policy: c.policyOf(d)}
+		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Pods: d, policy: c.ConfigMaps.policyOf(d)}
 		if len(t.policy.TakenOver()) == 0 {
 			continue
 		}
