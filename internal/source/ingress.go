@@ -29,7 +29,7 @@ func Ingress(o *networkingv1.Ingress) *model.Ingress {
 	var w warnings
 	out := &model.Ingress{
 		Name: NameOf(o), UID: string(o.UID),
-		Created: o.CreationTimestamp.Time, Class: class(o),
+		Created: o.CreationTimestamp.Time, Class: ClassOf(o),
 	}
 	if field := ptr.Deref(o.Spec.IngressClassName, ""); field != out.Class {
 		out.OtherClass = field
@@ -69,7 +69,8 @@ func readAgain(i *model.Ingress, class *nginx.Global) {
 	annotations(i, class, &w)
 }
 
-func class(o *networkingv1.Ingress) string {
+// ClassOf returns the class that an Ingress names; empty if it has none.
+func ClassOf(o *networkingv1.Ingress) string {
 	if c := o.Annotations[annotationClass]; c != "" {
 		return c
 	}

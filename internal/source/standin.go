@@ -161,7 +161,7 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 		return closedPaths(i), pathsClosed
 	}
 	if i == nil {
-		i = &model.Ingress{Name: NameOf(o), UID: string(o.UID), Created: o.CreationTimestamp.Time, Class: class(o)}
+		i = &model.Ingress{Name: NameOf(o), UID: string(o.UID), Created: o.CreationTimestamp.Time, Class: ClassOf(o)}
 		for _, r := range o.Spec.Rules[:min(maxHosts, len(o.Spec.Rules))] {
 			i.Rules = append(i.Rules, model.IngressRule{Host: strings.ToLower(r.Host)})
 		}

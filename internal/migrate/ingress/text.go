@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"regexp"
@@ -58,10 +59,7 @@ func (m Migration) WriteText(w io.Writer) error {
 }
 
 func (c ControllerCheck) writeText(b *strings.Builder) {
-	workload := c.Workload
-	if workload == "" {
-		workload = "no ingress-nginx was found, so its default flags are assumed"
-	}
+	workload := cmp.Or(c.Workload, "no ingress-nginx was found, so its default flags are assumed")
 	fmt.Fprintf(b, "\nclass %s: %s\n", strings.Join(c.Classes, ", "), workload)
 	for _, s := range c.Services {
 		details := strings.Join(append([]string{s.Type}, s.Addresses...), " ")

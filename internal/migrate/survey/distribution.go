@@ -154,18 +154,13 @@ func checkNodes(c *checker) {
 			down = append(down, n.Name)
 		}
 	}
-	if len(old) > 0 {
-		c.add(Blocks, Proxy, "kernel", "minato needs Linux "+version.MinimumKernel+
-			" or later, but these nodes have an older one: "+Some(old), "upgrade their kernels")
-	}
-	if len(down) > 0 {
-		c.add(Blocks, Proxy, "not-ready", "kube-proxy's rules cannot be removed from nodes that are not Ready: "+Some(down),
-			"repair or delete these nodes")
-	}
-	if len(foreign) > 0 {
-		c.add(Differs, Proxy, "other-nodes", "Windows and virtual nodes get no agent, and keep their own proxy: "+
-			Some(foreign), "")
-	}
+	c.addFor(old, Blocks, Proxy, "kernel",
+		"minato needs Linux "+version.MinimumKernel+" or later, but these nodes have an older one: %s",
+		"upgrade their kernels")
+	c.addFor(down, Blocks, Proxy, "not-ready", "kube-proxy's rules cannot be removed from nodes that are not Ready: %s",
+		"repair or delete these nodes")
+	c.addFor(foreign, Differs, Proxy, "other-nodes",
+		"Windows and virtual nodes get no agent, and keep their own proxy: %s", "")
 	c.add(Note, All, "firewall", "firewalls cannot be seen from here. Agents send heartbeats to UDP port 10262 of the "+
 		"other nodes; the proxy and DNS need no other new port",
 		"open it between the nodes, or a dead node is avoided only when it becomes NotReady")

@@ -56,11 +56,7 @@ func (c *Cluster) yieldsTo(speaker *appsv1.DaemonSet) bool {
 }
 
 func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
-	state := readiness(d)
-	if Stopped(d) {
-		state = "stopped"
-	}
-	c.program(LoadBalancer, "MetalLB", "DaemonSet "+nameOf(d), state)
+	c.program(LoadBalancer, "MetalLB", "DaemonSet "+nameOf(d), daemonSetState(d))
 	advice := "move them with `" + Command("switch", []Component{LoadBalancer}, nil) + "`"
 	text := "MetalLB keeps the addresses while it runs"
 	if Stopped(d) {
@@ -152,10 +148,8 @@ func checkLoadBalancers(c *checker) {
 			elsewhere = append(elsewhere, nameOf(&o))
 		}
 	}
-	if len(elsewhere) > 0 {
-		c.add(Differs, LoadBalancer, "pools", "the agents read pools in "+c.PoolNamespace()+", not "+Some(elsewhere),
-			"set agent.config.pool-namespace in the chart's values")
-	}
+	c.addFor(elsewhere, Differs, LoadBalancer, "pools", "the agents read pools in "+c.PoolNamespace()+", not %s",
+		"set agent.config.pool-namespace in the chart's values")
 	for _, d := range c.running("kube-vip") {
 		c.program(LoadBalancer, "kube-vip", "DaemonSet "+nameOf(d), readiness(d))
 		c.add(Differs, LoadBalancer, "other-balancer", "kube-vip can announce the addresses of Services too",

@@ -45,10 +45,8 @@ func checkBalancerSwitch(c *checker) {
 			lost = append(lost, describe(a))
 		}
 	}
-	if len(lost) > 0 {
-		c.add(Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: "+Some(lost),
-			"create an IPAddressPool and an advertisement for them")
-	}
+	c.addFor(lost, Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: %s",
+		"create an IPAddressPool and an advertisement for them")
 	if len(l.Peers) > 0 {
 		speaks := map[string]bool{}
 		for _, n := range c.Nodes {
@@ -122,16 +120,11 @@ func checkPeers(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool
 			". During the move, they prefer the nodes that have moved",
 			"set localPref in the BGPAdvertisements first")
 	}
-	if len(restarting) > 0 {
-		c.add(Note, LoadBalancer, "graceful-restart", "with graceful restart, the peers "+Some(restarting)+" may keep the "+
-			"routes of a node while its session changes hands. The node goes on forwarding, but a route in the router's "+
-			"table does not show that the new session works", "")
-	}
-	if len(added) > 0 {
-		c.add(Differs, LoadBalancer, "nodes",
-			"these nodes have no speaker, but their agents will open BGP sessions: "+Some(added),
-			"to prevent that, set nodeSelectors in the BGPPeers")
-	}
+	c.addFor(restarting, Note, LoadBalancer, "graceful-restart", "with graceful restart, the peers %s may keep the "+
+		"routes of a node while its session changes hands. The node goes on forwarding, but a route in the router's "+
+		"table does not show that the new session works", "")
+	c.addFor(added, Differs, LoadBalancer, "nodes", "these nodes have no speaker, but their agents will open BGP "+
+		"sessions: %s", "to prevent that, set nodeSelectors in the BGPPeers")
 }
 
 func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool, addresses []*announce.Announcement) {
@@ -155,10 +148,9 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]boo
 	c.add(Differs, LoadBalancer, "ecmp", "the routers lose the path through each node for some seconds. They then send "+
 		"open connections to other nodes, which breaks them", "move at a quiet time; resilient hashing in the routers "+
 		"spares the connections of the other nodes")
-	if len(single) > 0 {
-		c.add(Differs, LoadBalancer, "single-path", "only one node advertises these addresses, so they have no route for "+
-			"some seconds while it moves: "+Some(single), "with externalTrafficPolicy Local, run their pods on two nodes")
-	}
+	c.addFor(single, Differs, LoadBalancer, "single-path",
+		"only one node advertises these addresses, so they have no route for some seconds while it moves: %s",
+		"with externalTrafficPolicy Local, run their pods on two nodes")
 	switch {
 	case len(layer2) == 0:
 	case slices.ContainsFunc(speakers, lacksMemberlist):

@@ -40,13 +40,9 @@ func (c *Cluster) AgentsProxy(agents *appsv1.DaemonSet) bool {
 func checkMinato(c *checker) {
 	agents := c.Agents()
 	for _, d := range agents {
-		state := readiness(d)
-		if Stopped(d) {
-			state = "stopped"
-		}
 		for _, job := range c.Components(d) {
 			if job == Proxy && (c.AgentsProxy(d) || Stopped(d)) || slices.Contains(c.OtherJobs(d), job) {
-				c.program(job, AgentName, "DaemonSet "+nameOf(d), state)
+				c.program(job, AgentName, "DaemonSet "+nameOf(d), daemonSetState(d))
 			}
 		}
 	}

@@ -30,14 +30,10 @@ func checkPolicies(c *checker) {
 		}
 	}
 	const advice = "select the pods by k8s-app=kube-dns alone, which both have"
-	if len(clients) > 0 {
-		c.add(Blocks, DNS, "policy", "NetworkPolicies allow queries to CoreDNS by labels that minato's pods lack: "+
-			Some(clients), advice)
-	}
-	if len(servers) > 0 {
-		c.add(Blocks, DNS, "policy", "NetworkPolicies allow the traffic of CoreDNS, but not that of minato's pods: "+
-			Some(servers), advice)
-	}
+	c.addFor(clients, Blocks, DNS, "policy",
+		"NetworkPolicies allow queries to CoreDNS by labels that minato's pods lack: %s", advice)
+	c.addFor(servers, Blocks, DNS, "policy",
+		"NetworkPolicies allow the traffic of CoreDNS, but not that of minato's pods: %s", advice)
 	waiting := maps.Clone(own)
 	delete(waiting, DNSLabel)
 	if c.isolated(waiting, networkingv1.PolicyTypeEgress) && !slices.ContainsFunc(c.Policies,
@@ -92,10 +88,9 @@ func checkIngressPolicies(c *checker) {
 			names = append(names, nameOf(&p))
 		}
 	}
-	if len(names) > 0 {
-		c.add(Differs, Ingress, "policy", "NetworkPolicies limit who reaches pods in namespaces with Ingresses: "+Some(names),
-			"before minato serves these Ingresses, allow its namespace or pods with "+NameLabel+"=minato-ingress")
-	}
+	c.addFor(names, Differs, Ingress, "policy",
+		"NetworkPolicies limit who reaches pods in namespaces with Ingresses: %s",
+		"before minato serves these Ingresses, allow its namespace or pods with "+NameLabel+"=minato-ingress")
 }
 
 func (all Custom) policies() int {

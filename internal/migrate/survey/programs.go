@@ -1,6 +1,7 @@
 package survey
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -37,6 +38,9 @@ func where[T any](items []T, match func(*T) bool) (all []*T) {
 	}
 	return all
 }
+
+// first returns the first item that matches, or nil.
+func first[T any](items []T, match func(*T) bool) *T { return cmp.Or(where(items, match)...) }
 
 func nameOf(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
 
@@ -177,12 +181,7 @@ func (w *Workloads) CoreDNS() []*appsv1.Deployment {
 
 // MinatoDNS returns the Deployment of minato's DNS pods, or nil.
 func (w *Workloads) MinatoDNS() *appsv1.Deployment {
-	for i, d := range w.Deployments {
-		if d.Namespace == System && d.Name == DNSName {
-			return &w.Deployments[i]
-		}
-	}
-	return nil
+	return first(w.Deployments, func(d *appsv1.Deployment) bool { return d.Namespace == System && d.Name == DNSName })
 }
 
 // Replicas returns how many pods a Deployment is to have.

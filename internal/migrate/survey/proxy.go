@@ -117,6 +117,13 @@ func readiness(d *appsv1.DaemonSet) string {
 	return fmt.Sprintf("%d of %d ready", d.Status.NumberReady, d.Status.DesiredNumberScheduled)
 }
 
+func daemonSetState(d *appsv1.DaemonSet) string {
+	if Stopped(d) {
+		return "stopped"
+	}
+	return readiness(d)
+}
+
 // checkProxySettings reports the settings of a kube-proxy, and returns its mode.
 func checkProxySettings(c *checker, namespace string, pod *corev1.PodSpec) string {
 	container := containerOf(pod, "kube-proxy")

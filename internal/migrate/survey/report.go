@@ -108,6 +108,13 @@ func (c *checker) add(level Level, component Component, topic, text, advice stri
 	c.report.Findings = append(c.report.Findings, Finding{level, component, "", topic, text, advice})
 }
 
+// addFor adds a finding about some objects, unless there are none. Their names take the place of %s in the text.
+func (c *checker) addFor(names []string, level Level, component Component, topic, text, advice string) {
+	if len(names) > 0 {
+		c.add(level, component, topic, strings.Replace(text, "%s", Some(names), 1), advice)
+	}
+}
+
 func (c *checker) program(component Component, name, object, state string) {
 	c.report.Programs = append(c.report.Programs, Program{component, name, object, state})
 }

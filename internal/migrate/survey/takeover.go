@@ -144,7 +144,7 @@ func (c *Cluster) TakeOvers() (all []*TakeOver) {
 		if i := slices.IndexFunc(controllers, t.replaces); i >= 0 {
 			t.Old = controllers[i]
 		}
-		t.front, byClass[t.Class] = c.service(d.Namespace+"/"+d.Name), t
+		t.front, byClass[t.Class] = first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == nameOf(d) }), t
 	}
 	for i := range c.Services {
 		s := &c.Services[i]
@@ -166,13 +166,6 @@ func (c *Cluster) TakeOvers() (all []*TakeOver) {
 		all = append(all, t)
 	}
 	return all
-}
-
-func (c *Cluster) service(name string) *corev1.Service {
-	if i := slices.IndexFunc(c.Services, func(s corev1.Service) bool { return nameOf(&s) == name }); i >= 0 {
-		return &c.Services[i]
-	}
-	return nil
 }
 
 // replaces reports whether the settings of the pods name the ConfigMap or the Service of an installation. A class is
@@ -204,7 +197,7 @@ func (t *TakeOver) pending() bool { return t.Pods != nil && t.Old != nil && !t.O
 
 // Serves reports whether minato's pods serve an Ingress in the place of ingress-nginx.
 func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
-	class := source.Ingress(o).Class
+	class := source.ClassOf(o)
 	return slices.ContainsFunc(t.policy.TakenOver(), func(own string) bool {
 		return own == class || class == "" && t.flags(own).Is("watch-ingress-without-class", true)
 	})

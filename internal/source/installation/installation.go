@@ -100,7 +100,7 @@ func Of(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 			continue
 		}
 		for _, i := range c.ingresses { // the API does this only when it creates an Ingress
-			if i.CreationTimestamp.IsZero() && source.Ingress(i).Class == "" {
+			if i.CreationTimestamp.IsZero() && source.ClassOf(i) == "" {
 				i.Spec.IngressClassName = &name
 			}
 		}
