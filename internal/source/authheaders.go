@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,10 +25,7 @@ func (w *world) joinAuthHeaders(i *model.Ingress) {
 	if name == (model.ObjectName{}) {
 		return
 	}
-	found := w.Headers.known[name]
-	if found == nil {
-		found = NoHeaders(name, nil)
-	}
+	found := cmp.Or(w.Headers.known[name], NoHeaders(name, nil))
 	headers, err := nginx.AuthHeaders(found.data)
 	if found.missing {
 		err = errors.New(found.problem)

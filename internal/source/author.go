@@ -37,11 +37,11 @@ func statusAuthor(o *corev1.Service) model.StatusAuthor {
 		// MetalLB names no manager, so the API takes the name of its program.
 		byMetalLB = byMetalLB || f.Manager == "controller" || strings.Contains(strings.ToLower(f.Manager), "metallb")
 	}
-	inFront := func(in corev1.LoadBalancerIngress) bool {
+	proxies := func(in corev1.LoadBalancerIngress) bool {
 		return in.Hostname != "" || ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy
 	}
 	switch {
-	case slices.ContainsFunc(ingress, inFront):
+	case slices.ContainsFunc(ingress, proxies):
 		return model.ByCloud
 	case byMetalLB: // the finalizer may be left from an earlier load balancer, such as that of k3s
 		return model.ByMetalLB

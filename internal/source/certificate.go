@@ -31,14 +31,19 @@ func Secret(o *corev1.Secret) (out *SecretObject, ok bool) {
 	return NamedSecret(o), true
 }
 
-const missingSecret = "there is no such Secret"
+const missingSecret, missingConfigMap = "there is no such Secret", "there is no such ConfigMap"
+
+// whyMissing returns the API's refusal, if there is one.
+func whyMissing(refused error, otherwise string) string {
+	if refused != nil {
+		return refused.Error()
+	}
+	return otherwise
+}
 
 // NoSecret stands for a Secret that does not exist, or that minato may not read. Then refused is the API's answer.
 func NoSecret(name model.ObjectName, refused error) *SecretObject {
-	if refused != nil {
-		return &SecretObject{Name: name, Problem: refused.Error()}
-	}
-	return &SecretObject{Name: name, Problem: missingSecret}
+	return &SecretObject{Name: name, Problem: whyMissing(refused, missingSecret)}
 }
 
 // NamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. Only the certificate holds the key, and

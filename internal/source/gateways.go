@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
-	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -81,10 +80,7 @@ type CAObject struct {
 
 // NoCAs stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's answer.
 func NoCAs(name model.ObjectName, refused error) *CAObject {
-	if refused != nil {
-		return &CAObject{Name: name, problem: refused.Error()}
-	}
-	return &CAObject{Name: name, problem: "there is no such ConfigMap"}
+	return &CAObject{Name: name, problem: whyMissing(refused, missingConfigMap)}
 }
 
 // CAs converts a ConfigMap that has certificates in its key ca.crt.
@@ -105,21 +101,21 @@ func CAs(o *corev1.ConfigMap) *CAObject {
 // touchGateways tells the graph which of the objects that it may refer to have changed. It must run before the other
 // joins take these changes.
 func (w *world) touchGateways() {
-	touch := func(kind string) func(model.ObjectName) bool {
-		return func(name model.ObjectName) bool {
-			w.gateways.Touch(model.ObjectRef{Kind: kind, ObjectName: name})
-			return true
-		}
-	}
-	maps.Keys(w.Services.changed)(touch(gateway.KindService))
+	touchAll(w.gateways, gateway.KindService, w.Services.changed)
 	for name, old := range w.Slices.changed {
 		if s := cmp.Or(old, w.Slices.known[name]); s != nil && s.Slice.ManagedBy == model.GatewayManager {
-			touch(gateway.KindEndpoints)(s.Service)
+			w.gateways.Touch(model.ObjectRef{Kind: gateway.KindEndpoints, ObjectName: s.Service})
 		}
 	}
-	maps.Keys(w.Secrets.changed)(touch(gateway.KindSecret))
-	maps.Keys(w.Namespaces.changed)(touch(gateway.KindNamespace))
-	maps.Keys(w.CAs.changes())(touch(gateway.KindConfigMap))
+	touchAll(w.gateways, gateway.KindSecret, w.Secrets.changed)
+	touchAll(w.gateways, gateway.KindNamespace, w.Namespaces.changed)
+	touchAll(w.gateways, gateway.KindConfigMap, w.CAs.changes())
+}
+
+func touchAll[T any](g *gateway.Graph, kind string, changed map[model.ObjectName]T) {
+	for name := range changed {
+		g.Touch(model.ObjectRef{Kind: kind, ObjectName: name})
+	}
 }
 
 // commitGateways writes no object before all kinds and the Secrets were read.

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -24,10 +25,8 @@ type HeadersObject struct {
 
 // NoHeaders stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's answer.
 func NoHeaders(name model.ObjectName, refused error) *HeadersObject {
-	if refused != nil {
-		return &HeadersObject{Name: name, problem: refused.Error(), missing: true, refused: true}
-	}
-	return &HeadersObject{Name: name, problem: "there is no such ConfigMap", missing: true}
+	return &HeadersObject{Name: name, problem: whyMissing(refused, missingConfigMap), missing: true,
+		refused: refused != nil}
 }
 
 // Headers converts a ConfigMap whose keys are names of headers.
@@ -69,10 +68,7 @@ func (w *world) joinHeaders(i *model.Ingress) {
 	if i.HeaderMap == (model.ObjectName{}) {
 		return
 	}
-	found := w.Headers.known[i.HeaderMap]
-	if found == nil {
-		found = NoHeaders(i.HeaderMap, nil)
-	}
+	found := cmp.Or(w.Headers.known[i.HeaderMap], NoHeaders(i.HeaderMap, nil))
 	headers, problem := found.headers, found.problem
 	if i.HeaderMap.Namespace != i.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {

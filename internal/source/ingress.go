@@ -93,13 +93,11 @@ func rule(r *networkingv1.IngressRule, w *warnings) model.IngressRule {
 	for i := range r.HTTP.Paths {
 		p := &r.HTTP.Paths[i]
 		path := model.IngressPath{Path: cmp.Or(p.Path, "/"), Backend: backend(&p.Backend, "path "+p.Path, w)}
-		if t := p.PathType; t != nil {
-			switch *t {
-			case networkingv1.PathTypeExact:
-				path.Type = model.PathExact
-			case networkingv1.PathTypeImplementationSpecific:
-				path.Type = model.PathStart
-			}
+		switch ptr.Deref(p.PathType, "") {
+		case networkingv1.PathTypeExact:
+			path.Type = model.PathExact
+		case networkingv1.PathTypeImplementationSpecific:
+			path.Type = model.PathStart
 		}
 		out.Paths = append(out.Paths, path)
 	}

@@ -43,7 +43,7 @@ func (w *world) namedMap(name model.ObjectName) (data map[string]string, problem
 	case m == nil && !impossible(name) && !w.Headers.read(name):
 		return nil, "", false // no request is served before it is read
 	case m == nil:
-		return nil, NoHeaders(name, nil).problem, false
+		return nil, missingConfigMap, false
 	case m.missing:
 		return nil, m.problem, m.refused
 	default:

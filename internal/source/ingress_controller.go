@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -96,12 +97,8 @@ type controller struct {
 // ControllerMaps returns the ConfigMaps of one of the Policy's ControllerQueries.
 func (b *Batch) ControllerMaps(q Query) *Objects[*ControllerMap] {
 	c := &b.controllers
-	if c.lists == nil {
-		c.lists = map[Query]*Objects[*ControllerMap]{}
-	}
 	if c.lists[q] == nil {
-		list := objects(func(m *ControllerMap) model.ObjectName { return m.Name })
-		c.lists[q] = &list
+		c.lists[q] = new(objects(func(m *ControllerMap) model.ObjectName { return m.Name }))
 	}
 	return c.lists[q]
 }
@@ -204,9 +201,6 @@ func (w *world) controllerOf(class string) controller {
 	if c.byClass == nil {
 		c.byClass = map[string]controller{}
 	}
-	if c.last == nil {
-		c.last = map[string]*nginx.Global{}
-	}
 	found = w.findController(class)
 	if was := c.before[class]; was.settings != nil && was.global == found.global {
 		found.settings = was.settings
@@ -264,9 +258,7 @@ func isOtherController(name string) bool {
 // was found before.
 func chooseConfigMap(class string, c *ClassObject, all map[model.ObjectName]*ControllerMap,
 	last *nginx.Global) controller {
-	if c == nil {
-		c = &ClassObject{}
-	}
+	c = cmp.Or(c, &ClassObject{})
 	if isOtherController(c.controller) {
 		return controller{}
 	}

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"maps"
 	"reflect"
 	"slices"
@@ -127,11 +128,7 @@ func objectsOf(p model.Part, good, next *model.Snapshot) (all []model.ConfigObje
 	case model.ServicePart:
 		return object("Service", p.Name, ""), good.Service(p.Name) != nil
 	case model.IngressPart:
-		uid := ""
-		if i := next.Ingress(p.Name); i != nil {
-			uid = i.UID
-		}
-		return object("Ingress", p.Name, uid), good.Ingress(p.Name) != nil
+		return object("Ingress", p.Name, cmp.Or(next.Ingress(p.Name), &model.Ingress{}).UID), good.Ingress(p.Name) != nil
 	case model.GatewayPart:
 		return []model.ConfigObject{gatewayObject(&model.Object{Ref: model.ObjectRef{Kind: p.Of, ObjectName: p.Name}})}, false
 	case model.DNSPart:

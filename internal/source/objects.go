@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"minato/internal/model"
+	"minato/internal/source/nginx"
 )
 
 // Batch changes the objects and the settings of a Builder. It must not be used after the function that Builder.Update
@@ -56,7 +57,8 @@ type Batch struct {
 
 func newBatch() Batch {
 	return Batch{
-		unread: map[collection]map[model.ObjectName]model.SetAside{},
+		unread:      map[collection]map[model.ObjectName]model.SetAside{},
+		controllers: controllers{lists: map[Query]*Objects[*ControllerMap]{}, last: map[string]*nginx.Global{}},
 
 		Services:       objects(func(o *ServiceObject) model.ObjectName { return o.Name }),
 		Slices:         comparedObjects((*SliceObject).name, (*SliceObject).equal),

@@ -2,6 +2,7 @@ package source
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -30,14 +31,9 @@ type users struct {
 	warning   string // about users who cannot log in; it has none either
 }
 
-var noSecret = users{problem: missingSecret}
-
 // NoPasswords stands for a Secret that does not exist, or that minato may not read. Then refused is the API's answer.
 func NoPasswords(name model.ObjectName, refused error) *PasswordObject {
-	nobody := noSecret
-	if refused != nil {
-		nobody.problem = refused.Error()
-	}
+	nobody := users{problem: whyMissing(refused, missingSecret)}
 	return &PasswordObject{Name: name, file: nobody, mapped: nobody}
 }
 
@@ -123,13 +119,11 @@ func (w *world) joinPasswords(i *model.Ingress) {
 	}
 	access, basic := *i.Policy.Access, *i.Policy.Access.Basic
 	i.Policy.Access, access.Basic = &access, &basic
-	s := w.Passwords.known[model.ObjectName{Namespace: i.Name.Namespace, Name: basic.Secret}]
-	found := noSecret
-	switch {
-	case s != nil && basic.Map:
+	name := model.ObjectName{Namespace: i.Name.Namespace, Name: basic.Secret}
+	s := cmp.Or(w.Passwords.known[name], NoPasswords(name, nil))
+	found := s.file
+	if basic.Map {
 		found = s.mapped
-	case s != nil:
-		found = s.file
 	}
 	if basic.Passwords = found.passwords; found.problem != "" {
 		i.Protection.Annotations = append(slices.Clip(i.Protection.Annotations),

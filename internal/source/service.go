@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
@@ -40,7 +41,7 @@ func Service(o *corev1.Service) *ServiceObject {
 	s.KongPlugins = strings.TrimSpace(o.Annotations[model.KongPlugins]) != ""
 	s.Type = serviceType(spec.Type)
 	s.Headless = spec.ClusterIP == corev1.ClusterIPNone
-	s.Selector = selector(spec.Selector)
+	s.Selector = labels.Set(spec.Selector).String()
 	s.PublishNotReady = spec.PublishNotReadyAddresses
 	s.Ports = ports(spec.Ports, &w)
 	if s.Type == model.TypeExternalName {
@@ -72,15 +73,6 @@ func serviceType(t corev1.ServiceType) model.ServiceType {
 		return model.TypeExternalName
 	}
 	return model.TypeClusterIP
-}
-
-func selector(labels map[string]string) string {
-	pairs := make([]string, 0, len(labels))
-	for k, v := range labels {
-		pairs = append(pairs, k+"="+v)
-	}
-	slices.Sort(pairs)
-	return strings.Join(pairs, ",")
 }
 
 func ports(all []corev1.ServicePort, w *warnings) []model.Port {
@@ -143,13 +135,11 @@ func policies(s *model.Service, spec *corev1.ServiceSpec) {
 			s.HealthCheckNodePort = n
 		}
 	}
-	if d := spec.TrafficDistribution; d != nil {
-		switch *d {
-		case corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone:
-			s.PreferSameZone = true
-		case corev1.ServiceTrafficDistributionPreferSameNode:
-			s.PreferSameNode = true
-		}
+	switch ptr.Deref(spec.TrafficDistribution, "") {
+	case corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone:
+		s.PreferSameZone = true
+	case corev1.ServiceTrafficDistributionPreferSameNode:
+		s.PreferSameNode = true
 	}
 }
 

@@ -3,6 +3,7 @@ package source
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	"minato/internal/model"
@@ -82,9 +83,7 @@ func (x sharers) renew(changed map[*record]struct{}) {
 	}
 	var more []*record
 	for r := range changed {
-		for sharer := range x.of[r.name] {
-			more = append(more, sharer)
-		}
+		more = slices.AppendSeq(more, maps.Keys(x.of[r.name]))
 	}
 	for _, r := range more {
 		changed[r] = struct{}{}

@@ -1,6 +1,7 @@
 package nginx
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 
@@ -30,10 +31,7 @@ func (r *reader) cors() {
 			r.problem(name, "write names and commas")
 			s = ""
 		}
-		if s == "" {
-			return otherwise
-		}
-		return s
+		return cmp.Or(s, otherwise)
 	}
 	c := &model.CORS{
 		Methods: names("cors-allow-methods", corsMethods), Headers: names("cors-allow-headers", corsHeaders),

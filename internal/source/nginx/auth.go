@@ -1,6 +1,7 @@
 package nginx
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 
@@ -62,10 +63,7 @@ func (r *reader) external() *model.ExternalAuth {
 
 // signIn returns the address at which clients sign in. If its query does not say where they return to, that is added.
 func (r *reader) signIn() model.Text {
-	parameter, to := r.text("auth-signin-redirect-param"), r.variables("auth-signin")
-	if parameter == "" {
-		parameter = "rd"
-	}
+	parameter, to := cmp.Or(r.text("auth-signin-redirect-param"), "rd"), r.variables("auth-signin")
 	_, query, has := strings.Cut(r.text("auth-signin"), "?")
 	if len(to) == 0 || strings.Contains("&"+query, "&"+parameter+"=") {
 		return to

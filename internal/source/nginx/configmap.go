@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"minato/internal/model"
 )
@@ -178,19 +179,15 @@ func (g *Global) ignore(key, value string) {
 }
 
 // elements divides a list as ingress-nginx does in its ConfigMap, where empty parts do no harm.
-func elements(list string) (all []string) {
-	for part := range strings.SplitSeq(list, ",") {
-		if part = strings.TrimSpace(part); part != "" {
-			all = append(all, part)
-		}
-	}
-	return all
-}
+func elements(list string) []string { return divide(list, unicode.IsSpace) }
 
 // locations divides a list of paths. For ingress-nginx, a line break is a part of a path, which then exempts nothing.
-func locations(list string) (all []string) {
+func locations(list string) []string { return divide(list, func(c rune) bool { return c == ' ' }) }
+
+// divide returns the trimmed parts between commas, except the empty ones.
+func divide(list string, trim func(rune) bool) (all []string) {
 	for part := range strings.SplitSeq(list, ",") {
-		if part = strings.Trim(part, " "); part != "" {
+		if part = strings.TrimFunc(part, trim); part != "" {
 			all = append(all, part)
 		}
 	}

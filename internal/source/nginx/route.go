@@ -1,6 +1,7 @@
 package nginx
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"net/http"
@@ -226,10 +227,7 @@ func (r *reader) mirror() {
 		r.problem("mirror-target", "%v", err)
 		return
 	}
-	if host == "" {
-		host = m[2]
-	}
-	r.Policy.Mirrors = []model.Mirror{{Server: server, Path: text, Host: host, WithoutBody: withoutBody}}
+	r.Policy.Mirrors = []model.Mirror{{Server: server, Path: text, Host: cmp.Or(host, m[2]), WithoutBody: withoutBody}}
 }
 
 // errors reads which errors the default backend answers instead of the proxy or a backend.
@@ -282,9 +280,7 @@ func (r *reader) affinity() {
 	if kind == "" {
 		return
 	}
-	if a.Cookie == "" {
-		a.Cookie = "INGRESSCOOKIE"
-	}
+	a.Cookie = cmp.Or(a.Cookie, "INGRESSCOOKIE")
 	if !headerName.MatchString(a.Cookie) {
 		r.problem("session-cookie-name", "write letters, digits, - and _")
 		return
