@@ -68,10 +68,8 @@ func (l *optional) Watch(ctx context.Context, o metav1.ListOptions) (watch.Inter
 		if l.awaitDefinition(ctx) {
 			pause /= 20 // an API server serves a kind a moment after its definition says so
 		}
-		select {
-		case <-ctx.Done():
+		if wake.Sleep(ctx, pause) != nil {
 			return nil, apierrors.NewResourceExpired("the watch has ended")
-		case <-time.After(pause):
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/model"
@@ -221,9 +221,7 @@ func (p *Pods) NamespaceLabels(namespace string) (labels map[string]string, know
 
 // labelsOf includes the label that the API gives to every namespace.
 func labelsOf(o *corev1.Namespace) map[string]string {
-	labels := map[string]string{corev1.LabelMetadataName: o.Name}
-	maps.Copy(labels, o.Labels)
-	return labels
+	return labels.Merge(labels.Set{corev1.LabelMetadataName: o.Name}, o.Labels)
 }
 
 // Warnings returns the newest warning of each reason among the Events about an object, with its author. An account

@@ -61,13 +61,7 @@ func userContext(kubeconfig, context string) clientcmd.ClientConfig {
 }
 
 // CurrentContext returns the context that kubectl uses without a flag; empty if there is none.
-func CurrentContext() string {
-	cfg, err := clientcmd.NewDefaultClientConfigLoadingRules().Load()
-	if err != nil {
-		return ""
-	}
-	return cfg.CurrentContext
-}
+func CurrentContext() string { return ContextName("", "") }
 
 // DomainIn returns the domain of a cluster's names in a Corefile, which may import files.
 func DomainIn(corefile string, files map[string]string) string {

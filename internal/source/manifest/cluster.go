@@ -83,7 +83,7 @@ func (s *Set) build() error {
 			s.Objects = append(append(s.Objects, t), s.slicesOf(t)...)
 		case *discoveryv1.EndpointSlice:
 			// The controllers' own slices are in the output of `kubectl get`, and have just been computed again.
-			if by := t.Labels[discoveryv1.LabelManagedBy]; by != sliceController && by != mirrorController {
+			if by := t.Labels[discoveryv1.LabelManagedBy]; by != model.SelectorController && by != model.MirroringController {
 				s.Objects = append(s.Objects, t)
 			}
 		case *networkingv1.Ingress:

@@ -228,8 +228,8 @@ var connectionField = regexp.MustCompile(`(?i)\.(ports?|labels?|selector)\b`)
 
 // typeFault describes an error of decoding in the words of YAML.
 func typeFault(text []byte, err error) (field, reason string) {
-	var wrong *json.UnmarshalTypeError
-	if !errors.As(err, &wrong) {
+	wrong, ok := errors.AsType[*json.UnmarshalTypeError](err)
+	if !ok {
 		return "", "the API rejects it: " + err.Error()
 	}
 	// A type with a decoder of its own, such as that of targetPort, counts the offset from its own start.

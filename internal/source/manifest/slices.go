@@ -14,12 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
-)
 
-// The values of the label managed-by in the slices of upstream's controllers.
-const (
-	sliceController  = "endpointslice-controller.k8s.io"
-	mirrorController = "endpointslicemirroring-controller.k8s.io"
+	"minato/internal/model"
 )
 
 // slicer collects the endpoints of a Service in one slice for each IP family and list of ports.
@@ -68,7 +64,7 @@ func (w *slicer) slice(family corev1.IPFamily, ports []discoveryv1.EndpointPort)
 }
 
 func (w *slicer) addPods(pods []*pod) {
-	w.labels = labels.Merge(w.svc.Labels, labels.Set{discoveryv1.LabelManagedBy: sliceController})
+	w.labels = labels.Merge(w.svc.Labels, labels.Set{discoveryv1.LabelManagedBy: model.SelectorController})
 	if w.svc.Spec.ClusterIP == corev1.ClusterIPNone {
 		w.labels[corev1.IsHeadlessService] = ""
 	}
@@ -131,7 +127,7 @@ func (w *slicer) mirror(endpoints *corev1.Endpoints) {
 	if endpoints.Labels[discoveryv1.LabelSkipMirror] == "true" && w.svc.Namespace+"/"+w.svc.Name != "default/kubernetes" {
 		return
 	}
-	w.labels = labels.Merge(endpoints.Labels, labels.Set{discoveryv1.LabelManagedBy: mirrorController})
+	w.labels = labels.Merge(endpoints.Labels, labels.Set{discoveryv1.LabelManagedBy: model.MirroringController})
 	for _, subset := range endpoints.Subsets {
 		var ports []discoveryv1.EndpointPort
 		for _, p := range subset.Ports {

@@ -294,7 +294,7 @@ func (f *faults) ingress(at *field.Path, spec *networkingv1.IngressSpec) {
 	for i, rule := range spec.Rules {
 		at := at.Child("rules").Index(i)
 		if rule.Host != "" {
-			f.check(at.Child("host"), strings.TrimPrefix(rule.Host, "*."), validation.IsDNS1123Subdomain)
+			f.check(at.Child("host"), rule.Host, isHostname)
 			f.forbid(at.Child("host"), isAddress(rule.Host) == nil, "it must be a name; for an address, leave it out")
 		}
 		if rule.HTTP == nil {

@@ -11,18 +11,14 @@ import (
 // the files lack, and Services have only the load balancer addresses that are written.
 func (s *Set) Written() (all []runtime.Object) {
 	for _, o := range s.objects {
-		switch t := o.typed.(type) {
-		case nil:
-		case *corev1.Service:
-			if o.doc != nil {
-				written := *t
-				written.Status = lenient[corev1.Service](o.json).Status
-				all = append(all, &written)
-			}
+		switch svc, isService := o.typed.(*corev1.Service); {
+		case o.typed == nil || o.doc == nil:
+		case isService:
+			written := *svc
+			written.Status = lenient[corev1.Service](o.json).Status
+			all = append(all, &written)
 		default:
-			if o.doc != nil {
-				all = append(all, t)
-			}
+			all = append(all, o.typed)
 		}
 	}
 	for _, o := range s.writtenSecrets {

@@ -24,6 +24,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/sys/wake"
 )
 
 const (
@@ -177,7 +178,7 @@ func (m *Mirror) keep(c *watched) {
 		return
 	case apierrors.IsForbidden(c.firstErr):
 		close(c.listed)
-		sleep(m.ctx, MaxAge)
+		_ = wake.Sleep(m.ctx, MaxAge) // the copy is dropped in any case
 	default:
 		defer close(c.listed)
 	}

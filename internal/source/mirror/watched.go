@@ -14,6 +14,7 @@ import (
 
 	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/sys/wake"
 )
 
 const (
@@ -93,7 +94,7 @@ func (c *watched) follow(ctx context.Context) {
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		start := time.Now()
 		err := c.watch(ctx)
-		for err == nil && sleep(ctx, minPause) { // the API ends every watch after some time
+		for err == nil && wake.Sleep(ctx, minPause) == nil { // the API ends every watch after some time
 			err = c.watch(ctx)
 		}
 		if time.Since(start) > maxPause {
@@ -107,7 +108,7 @@ func (c *watched) follow(ctx context.Context) {
 			c.setState(false, fmt.Errorf("watch %s: %w", c.scope, err))
 		}
 		for wait := pause; ; wait = retryPause {
-			if !sleep(ctx, wait) {
+			if wake.Sleep(ctx, wait) != nil {
 				return
 			}
 			if err = c.list(ctx); err == nil {
@@ -160,14 +161,4 @@ func (c *watched) apply(event watch.EventType, o source.Object) {
 		c.objects.Put(trimmed(o))
 	}
 	c.changes.Add(1)
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
