@@ -96,7 +96,7 @@ func (z *zone) recordsOf(s *model.Service, n *model.Node) records {
 		g.external(s.ExternalName)
 		return g.records()
 	case !s.Headless:
-		g.clusterIP(s, z.options.IgnoreEmptyService && !anyReady(s))
+		g.clusterIP(s, z.options.IgnoreEmptyService && !s.HasReadyBackend())
 	}
 	if !z.options.NoEndpoints {
 		g.endpoints(s, n)
@@ -204,15 +204,6 @@ func (g *gathering) endpoints(s *model.Service, n *model.Node) {
 			g.addPort(b.PortName, b.Protocol, i)
 		}
 	}
-}
-
-func anyReady(s *model.Service) bool {
-	for b := range s.AllBackends() {
-		if b.Ready {
-			return true
-		}
-	}
-	return false
 }
 
 // endpoint is the name of one endpoint: its hostname, its pod's name where that is wanted and is a label, else its

@@ -59,6 +59,14 @@ func CompareBool(a, b bool) int {
 	return 1
 }
 
+// Strings returns the text of each value; nil if there are none.
+func Strings[T fmt.Stringer](values []T) (all []string) {
+	for _, v := range values {
+		all = append(all, v.String())
+	}
+	return all
+}
+
 // Protocol is a transport protocol by its IANA number.
 type Protocol uint8
 
@@ -249,6 +257,16 @@ func (s *Service) AllBackends() func(yield func(*Backend) bool) {
 			}
 		}
 	}
+}
+
+// HasReadyBackend reports whether any backend of the Service is ready.
+func (s *Service) HasReadyBackend() bool {
+	for b := range s.AllBackends() {
+		if b.Ready {
+			return true
+		}
+	}
+	return false
 }
 
 // Node is one node of the cluster.

@@ -248,15 +248,11 @@ func (l *LoadBalancing) writeText(w io.Writer) {
 		if p.Services != nil {
 			flags += fmt.Sprintf(" services=(%s)", p.Services)
 		}
-		ranges := make([]string, len(p.Ranges))
-		for i, r := range p.Ranges {
-			ranges[i] = r.String()
-		}
 		protocol := "layer2"
 		if p.OnlyRouted() {
 			protocol = "bgp"
 		}
-		fmt.Fprintf(w, "  pool %s %s %s%s\n", p.Name, protocol, strings.Join(ranges, ","), flags)
+		fmt.Fprintf(w, "  pool %s %s %s%s\n", p.Name, protocol, strings.Join(Strings(p.Ranges), ","), flags)
 		p.writeAdvertisements(w)
 	}
 	for i := range l.Peers {

@@ -307,10 +307,7 @@ func (p *RoutePolicy) ErrorList() string {
 
 func prefixes(all []netip.Prefix) string {
 	const shown = 3
-	text := make([]string, 0, shown)
-	for _, p := range all[:min(len(all), shown)] {
-		text = append(text, p.String())
-	}
+	text := Strings(all[:min(len(all), shown)])
 	if more := len(all) - shown; more > 0 {
 		text = append(text, fmt.Sprintf("and %d more", more))
 	}

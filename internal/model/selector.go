@@ -60,10 +60,4 @@ func (all Selectors) Match(labels map[string]string) bool {
 	return len(all) == 0 || slices.ContainsFunc(all, func(s Selector) bool { return s.Matches(labels) })
 }
 
-func (all Selectors) String() string {
-	texts := make([]string, len(all))
-	for i, s := range all {
-		texts[i] = s.String()
-	}
-	return strings.Join(texts, " or ")
-}
+func (all Selectors) String() string { return strings.Join(Strings(all), " or ") }

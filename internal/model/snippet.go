@@ -191,13 +191,7 @@ func (s *Snippet) String() string {
 	if s.Closed != "" {
 		return "closed"
 	}
-	var all []string
-	for _, step := range s.Steps {
-		all = append(all, step.String())
-	}
-	for _, rule := range s.Addresses {
-		all = append(all, rule.String())
-	}
+	all := append(Strings(s.Steps), Strings(s.Addresses)...)
 	for _, l := range s.Locations {
 		all = append(all, fmt.Sprintf("%s {%s}", l.Written, l.Snippet))
 	}

@@ -23,16 +23,7 @@ func selects(svc *model.Service, label string) bool {
 }
 
 // AgentsServe reports whether a Service leads to agents, which then do a job that pods could do too. svc may be nil.
-func AgentsServe(svc *model.Service) bool { return selects(svc, agentLabel) && hasReadyBackend(svc) }
-
-func hasReadyBackend(svc *model.Service) bool {
-	for b := range svc.AllBackends() {
-		if b.Ready {
-			return true
-		}
-	}
-	return false
-}
+func AgentsServe(svc *model.Service) bool { return selects(svc, agentLabel) && svc.HasReadyBackend() }
 
 // DNSOutageWriter records an Event on each Service that should lead to DNS servers and does not. It is for agents with
 // the component dns: they lack the label and the port of CoreDNS, which other tools take for granted. One process of
@@ -73,7 +64,7 @@ func (w DNSOutageWriter) outage(svc *model.Service) string {
 	}
 	advice := fmt.Sprintf("give it the selector %s and the targetPort %d, or move to the pods minato-dns, which need "+
 		"no change of any Service", agentLabel, w.Port)
-	if selects(svc, coreDNSLabel) && !hasReadyBackend(svc) {
+	if selects(svc, coreDNSLabel) && !svc.HasReadyBackend() {
 		cause := "NodeLocal DNSCache forwards to such a Service"
 		if svc.Name == model.DNSService {
 			cause = "`kubeadm upgrade` restores this selector"

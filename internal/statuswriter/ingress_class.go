@@ -24,7 +24,7 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at locatio
 	svc := s.Service(name)
 	if at.nowhere = w.plan.Unreachable(class); at.nowhere != "" {
 		at.keep = svc != nil // it may lead to Ingress pods, which write the status
-	} else if hasReadyBackend(svc) {
+	} else if svc.HasReadyBackend() {
 		at.status = (&IngressPods{Service: name}).status(s)
 		at.status.addrs = w.withoutStranded(s, at.status.addrs, svc)
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"minato/internal/model"
 )
 
 // WriteText prints the plan: one line for each address, with the reason for every node that does not announce it.
@@ -45,10 +47,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 }
 
 func (a *Announcement) writeRow(w io.Writer, by, notBy string) {
-	var services []string
-	for _, s := range a.Services {
-		services = append(services, s.String())
-	}
+	services := model.Strings(a.Services)
 	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", a.Addr, by, cmp.Or(a.Pool, "-"), strings.Join(services, ","), notBy)
 }
 
@@ -72,10 +71,4 @@ func byPeers(entries []Entry) string {
 	return strings.Join(groups, "; ")
 }
 
-func reasonsOf(leftOut []LeftOut) string {
-	var all []string
-	for _, l := range leftOut {
-		all = append(all, l.String())
-	}
-	return strings.Join(all, "; ")
-}
+func reasonsOf(leftOut []LeftOut) string { return strings.Join(model.Strings(leftOut), "; ") }

@@ -2,7 +2,6 @@ package ipam
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -104,13 +103,4 @@ func outside(l *model.LoadBalancing) (all []model.ConfigNote) {
 		}
 	}
 	return all
-}
-
-// addrStrings are the addresses for texts such as Assigned IP ["192.0.2.1"].
-func addrStrings(addrs []netip.Addr) []string {
-	out := make([]string, len(addrs))
-	for i, a := range addrs {
-		out[i] = a.String()
-	}
-	return out
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
+
+	"minato/internal/model"
 )
 
 // WriteText prints the plan: one line for each Service, and the warnings.
@@ -12,7 +14,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tADDRESSES\tPOOL\tREMARK")
 	for _, d := range p.Decisions {
-		addrs, pool, remark := strings.Join(addrStrings(d.Addrs), ","), d.Pool, "kept"
+		addrs, pool, remark := strings.Join(model.Strings(d.Addrs), ","), d.Pool, "kept"
 		if addrs == "" {
 			addrs, pool, remark = "<none>", "-", ""
 		} else if d.Changed() {

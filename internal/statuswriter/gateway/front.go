@@ -116,7 +116,8 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 	}
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Labels: maps.Clone(have.LoadBalancer.Labels),
 		Annotations: maps.Clone(have.GatewayAnnotations)}}
-	svc.Spec.ClusterIPs, svc.Spec.LoadBalancerSourceRanges = texts(have.ClusterIPs), texts(have.SourceRanges)
+	svc.Spec.ClusterIPs = model.Strings(have.ClusterIPs)
+	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SourceRanges)
 	shapeFront(svc, g, g.Ports)
 	want := source.Service(svc)
 	return have.Type == want.Type && have.Selector == "" && have.ExternalTrafficPolicy == want.ExternalTrafficPolicy &&
@@ -187,12 +188,12 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	maps.Copy(labels, g.Labels)
 	maps.Copy(annotations, g.Annotations)
 	if len(g.Addresses) > 0 {
-		annotations[addressesAnnotation] = strings.Join(texts(g.Addresses), ",")
+		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
 	if delete(annotations, ranges); len(g.SourceRanges) > 0 {
-		annotations[ranges] = strings.Join(texts(g.SourceRanges), ",")
-		svc.Spec.LoadBalancerSourceRanges = texts(forAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
+		annotations[ranges] = strings.Join(model.Strings(g.SourceRanges), ",")
+		svc.Spec.LoadBalancerSourceRanges = model.Strings(forAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
 	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), ranges) {
 		svc.Spec.LoadBalancerSourceRanges = nil
 	}

@@ -65,7 +65,7 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 		_, stranded := ipam.Outside(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a)
 	})
-	if r.addresses = texts(given); len(g.Addresses) == 0 {
+	if r.addresses = model.Strings(given); len(g.Addresses) == 0 {
 		r.addresses = append(r.addresses, svc.LoadBalancerHosts...)
 	}
 	r.addresses = r.addresses[:min(len(r.addresses), maxAddresses)]
@@ -79,10 +79,10 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 	switch {
 	case len(families) < len(g.Addresses):
 		return notProgrammed(gatewayv1.GatewayReasonAddressNotUsable,
-			"it asks for %s, but can have only one address of each IP family", strings.Join(texts(g.Addresses), ", "))
+			"it asks for %s, but can have only one address of each IP family", strings.Join(model.Strings(g.Addresses), ", "))
 	case len(missing) > 0 && left <= 0:
 		return notProgrammed(gatewayv1.GatewayReasonAddressNotUsable, "the load balancer has not given it %s; %s",
-			strings.Join(texts(missing), " and "), hint)
+			strings.Join(model.Strings(missing), " and "), hint)
 	case len(missing) > 0:
 		r.again = left
 	case len(r.addresses) > 0:

@@ -20,7 +20,6 @@ package gateway
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -206,10 +205,3 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 }
 
 func (c Config) forwards(s *model.Snapshot) bool { return c.Forwards == nil || c.Forwards(s) }
-
-func texts[T fmt.Stringer](addrs []T) (all []string) {
-	for _, a := range addrs {
-		all = append(all, a.String())
-	}
-	return all
-}
