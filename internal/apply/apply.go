@@ -16,10 +16,12 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -90,19 +92,12 @@ type Config struct {
 }
 
 func (c *Config) defaults() {
-	set := func(d *time.Duration, to time.Duration) {
-		if *d == 0 {
-			*d = to
-		}
-	}
-	set(&c.Idle, time.Millisecond)
-	set(&c.Max, 10*time.Millisecond)
-	set(&c.RetryMin, 100*time.Millisecond)
-	set(&c.RetryMax, 30*time.Second)
-	set(&c.ObserveEvery, time.Second)
-	if c.Progress == nil {
-		c.Progress = new(Progress)
-	}
+	c.Idle = cmp.Or(c.Idle, time.Millisecond)
+	c.Max = cmp.Or(c.Max, 10*time.Millisecond)
+	c.RetryMin = cmp.Or(c.RetryMin, 100*time.Millisecond)
+	c.RetryMax = cmp.Or(c.RetryMax, 30*time.Second)
+	c.ObserveEvery = cmp.Or(c.ObserveEvery, time.Second)
+	c.Progress = cmp.Or(c.Progress, new(Progress))
 }
 
 // heldError reports on the Board that a Publisher waits for a Programmer. It is the number of Services that wait.
@@ -117,11 +112,7 @@ type failedError map[model.ServiceName]error
 
 func (f failedError) Error() string {
 	const shown = 3
-	names := make([]model.ServiceName, 0, len(f))
-	for n := range f {
-		names = append(names, n)
-	}
-	slices.SortFunc(names, model.ServiceName.Compare)
+	names := slices.SortedFunc(maps.Keys(f), model.ServiceName.Compare)
 	var parts []string
 	for _, n := range names[:min(shown, len(names))] {
 		parts = append(parts, fmt.Sprintf("%s: %v", n, f[n]))

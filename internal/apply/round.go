@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 
 	"minato/internal/model"
 )
@@ -61,9 +62,7 @@ func (r *round) program(ctx context.Context) {
 		if len(failed) > 0 {
 			r.fail(p.Name(), failedError(failed))
 		}
-		for n, err := range failed {
-			r.failed[n] = err
-		}
+		maps.Copy(r.failed, failed)
 	}
 }
 

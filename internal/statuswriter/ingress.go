@@ -255,11 +255,9 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 	for _, host := range status.hosts {
 		all = append(all, networkingv1.IngressLoadBalancerIngress{Hostname: host})
 	}
-	patch, err := json.Marshal(map[string]any{"status": map[string]any{"loadBalancer": map[string]any{"ingress": all}}})
-	if err != nil {
-		return fmt.Errorf("encode a status: %w", err)
-	}
-	_, err = w.cfg.Client.NetworkingV1().Ingresses(i.Name.Namespace).Patch(ctx, i.Name.Name, types.MergePatchType, patch,
+	list, _ := json.Marshal(all) // objects of the API can always be encoded
+	patch := fmt.Appendf(nil, `{"status":{"loadBalancer":{"ingress":%s}}}`, list)
+	_, err := w.cfg.Client.NetworkingV1().Ingresses(i.Name.Namespace).Patch(ctx, i.Name.Name, types.MergePatchType, patch,
 		metav1.PatchOptions{FieldManager: frontManager}, "status")
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("write the status of Ingress %s: %w", i.Name, err)

@@ -129,19 +129,21 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 		if o == nil || o.uid != i.UID {
 			o = &ownedStatus{uid: i.UID}
 		}
-		switch {
+		switch theirs, inherits := kept.of(i); {
 		case !i.Served:
 			if !o.status.empty() && o.status.equal(statusOf(i)) { // its class has changed
 				owned[i.Name] = o
 				errs = append(errs, w.writeStatus(ctx, i, ingressStatus{}))
 			}
-		case wait > 0, yield && writtenByAgents(s, i), kept.leftAlone(i):
+		case wait > 0, yield && writtenByAgents(s, i), inherits && theirs.empty():
 			owned[i.Name] = o
 		default:
 			owned[i.Name] = o
 			status := published(i)
-			if status.empty() {
-				status = kept.or(i, want)
+			if status.empty() && inherits {
+				status = theirs
+			} else if status.empty() {
+				status = want
 			}
 			pause, err := w.claim(ctx, i, o, status)
 			again, errs = earlier(again, pause), append(errs, err)

@@ -21,23 +21,12 @@ type predecessors struct {
 // written, because ingress-nginx writes it.
 type inherited map[string]ingressStatus
 
-// leftAlone reports whether ingress-nginx writes the status of an Ingress.
-func (all inherited) leftAlone(i *model.Ingress) bool {
-	if i.Controller == nil {
-		return false
-	}
-	status, ok := all[i.Controller.Class]
-	return ok && status.empty()
-}
-
-// or returns the status that an Ingress inherits, or else that of the pods.
-func (all inherited) or(i *model.Ingress, own ingressStatus) ingressStatus {
+// of returns the status that an Ingress inherits, if it does.
+func (all inherited) of(i *model.Ingress) (status ingressStatus, ok bool) {
 	if i.Controller != nil {
-		if status, ok := all[i.Controller.Class]; ok {
-			return status
-		}
+		status, ok = all[i.Controller.Class]
 	}
-	return own
+	return status, ok
 }
 
 // statuses looks at the Services of ingress-nginx. again is the time after which the result changes by itself.

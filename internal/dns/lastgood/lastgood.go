@@ -12,6 +12,7 @@
 package lastgood
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,7 @@ import (
 
 	"minato/internal/dns"
 	"minato/internal/model"
+	"minato/internal/sys/wake"
 )
 
 // Config configures a Keeper. All fields except the times are required.
@@ -42,7 +44,7 @@ type Config struct {
 // Keeper is an apply.Publisher that must come after the table and the Corefile. Create it with New.
 type Keeper struct {
 	cfg     Config
-	changed chan struct{}
+	changed wake.Signal
 
 	file    journal // only Run uses this field and those below
 	written content // content of the file; empty: the file must be rewritten
@@ -57,13 +59,9 @@ type content struct {
 
 // New returns a Keeper.
 func New(cfg Config) *Keeper {
-	if cfg.Rest == 0 {
-		cfg.Rest = 50 * time.Millisecond
-	}
-	if cfg.Least == 0 {
-		cfg.Least = time.Second
-	}
-	return &Keeper{cfg: cfg, changed: make(chan struct{}, 1), file: journal{path: cfg.File, floor: 256 << 10}}
+	cfg.Rest = cmp.Or(cfg.Rest, 50*time.Millisecond)
+	cfg.Least = cmp.Or(cfg.Least, time.Second)
+	return &Keeper{cfg: cfg, changed: wake.New(), file: journal{path: cfg.File, floor: 256 << 10}}
 }
 
 // Name returns the component's name in reports.
@@ -74,10 +72,7 @@ func (*Keeper) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish tells Run to write the file soon.
 func (k *Keeper) Publish(context.Context, *model.Snapshot, func(model.ServiceName) bool) error {
-	select {
-	case k.changed <- struct{}{}:
-	default:
-	}
+	k.changed.Notify()
 	return nil
 }
 
@@ -93,10 +88,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 			return nil
 		case <-k.changed:
 		}
-		select {
-		case <-ctx.Done():
+		if wake.Sleep(ctx, max(k.cfg.Rest, time.Until(next))) != nil {
 			continue
-		case <-time.After(max(k.cfg.Rest, time.Until(next))):
 		}
 		if began := time.Now(); k.write() {
 			next = time.Now().Add(max(k.cfg.Least, share*time.Since(began)))

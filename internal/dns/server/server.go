@@ -24,6 +24,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,7 @@ import (
 	"minato/internal/sys/drain"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/wake"
 )
 
 // Config is what a Server needs. Netns, Addrs and Table are required.
@@ -95,12 +97,8 @@ func New(cfg Config) (*Server, error) {
 	if len(cfg.Addrs) == 0 || cfg.Table == nil {
 		return nil, errors.New("the DNS server needs an address and a table")
 	}
-	if cfg.Port == 0 {
-		cfg.Port = 53
-	}
-	if cfg.Log == nil {
-		cfg.Log = slog.Default()
-	}
+	cfg.Port = cmp.Or(cfg.Port, 53)
+	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	if cfg.Sockets == 0 {
 		cfg.Sockets = 1
 		if n := runtime.GOMAXPROCS(0); n > 2 {
@@ -255,10 +253,8 @@ func (s *Server) listen(ctx context.Context) (*listen.Sockets, error) {
 		if !warned {
 			s.log.Warn("dns: this node answers no questions until the port is free", "error", err)
 		}
-		select {
-		case <-ctx.Done():
+		if wake.Sleep(ctx, relisten) != nil {
 			return nil, ctx.Err()
-		case <-time.After(relisten):
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"minato/internal/sys/wake"
 )
 
 const (
@@ -42,10 +44,7 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 		}
 		if err != nil {
 			s.log.Warn("dns: accepting a connection failed", "error", err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(100 * time.Millisecond): // out of file descriptors, say
-			}
+			_ = wake.Sleep(ctx, 100*time.Millisecond) // out of file descriptors, say
 			continue
 		}
 		s.accepted.Add(1)

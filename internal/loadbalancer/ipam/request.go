@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -51,9 +52,7 @@ func (r *request) decision() Decision {
 	for _, f := range r.families {
 		if f.got.IsValid() {
 			d.Addrs = append(d.Addrs, f.got)
-			if d.Pool == "" {
-				d.Pool = f.pool
-			}
+			d.Pool = cmp.Or(d.Pool, f.pool)
 		}
 		if f.dropped != "" && f.got != f.had {
 			dropped = append(dropped, f.dropped)
@@ -73,9 +72,7 @@ func (r *request) decision() Decision {
 	default:
 		d.Problem = strings.Join(problems, "; ")
 	}
-	if d.Problem == "" {
-		d.Problem = r.unservable()
-	}
+	d.Problem = cmp.Or(d.Problem, r.unservable())
 	return d
 }
 

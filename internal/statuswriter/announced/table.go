@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -169,10 +170,7 @@ func (t *table) spend(ctx context.Context, write func() error) error {
 // reconcile makes the objects of one Service follow the plan.
 func (t *table) reconcile(ctx context.Context, s *model.Snapshot, plan *announce.Plan,
 	service model.ServiceName) error {
-	wanted := map[string][]string{}
-	for node, details := range t.nodes(s, t.addresses(s.Service(service), plan)) {
-		wanted[node] = details
-	}
+	wanted := maps.Collect(t.nodes(s, t.addresses(s.Service(service), plan)))
 	for _, w := range slices.Clone(t.have[service]) {
 		if _, keep := wanted[w.node]; keep {
 			continue

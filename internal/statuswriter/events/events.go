@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"minato/internal/model"
+	"minato/internal/sys/wake"
 )
 
 // Problem is the content of an Event of type Warning.
@@ -53,7 +54,7 @@ type Config struct {
 // Recorder remembers the problems that observers see. Its methods are safe for concurrent use, and do not block.
 type Recorder struct {
 	cfg    Config
-	queued chan struct{}
+	queued wake.Signal
 
 	mu       sync.Mutex
 	seen     map[string]map[model.ConfigObject]map[Problem]*entry // by observer
@@ -72,8 +73,7 @@ type entry struct {
 
 // New makes a Recorder. It records nothing before Start.
 func New(cfg Config) *Recorder {
-	return &Recorder{cfg: cfg, queued: make(chan struct{}, 1),
-		seen: map[string]map[model.ConfigObject]map[Problem]*entry{}}
+	return &Recorder{cfg: cfg, queued: wake.New(), seen: map[string]map[model.ConfigObject]map[Problem]*entry{}}
 }
 
 // Set replaces what one observer knows about one object. A new problem is recorded once it has lasted for settle.
@@ -123,7 +123,7 @@ func (r *Recorder) Pause(paused bool) {
 	if r.pausedAt = (time.Time{}); paused {
 		r.pausedAt = time.Now()
 	}
-	r.wake()
+	r.queued.Notify()
 }
 
 func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Duration, all []Problem) {
@@ -149,14 +149,7 @@ func (r *Recorder) enqueue(e *entry, wait time.Duration) {
 	e.due = time.Now().Add(wait)
 	at, _ := slices.BinarySearchFunc(r.queue, e, func(a, b *entry) int { return cmp.Or(a.due.Compare(b.due), -1) })
 	r.queue = slices.Insert(r.queue, at, e)
-	r.wake()
-}
-
-func (r *Recorder) wake() {
-	select {
-	case r.queued <- struct{}{}:
-	default:
-	}
+	r.queued.Notify()
 }
 
 // next takes the first entry that is due and still lasts. Without one, it returns the time to wait; 0: for ever.

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
 	"minato/internal/model"
+	"minato/internal/sys/wake"
 )
 
 // A candidate reads the Lease after pauses of up to 2.2 times retryPeriod. If the leader ends, another process follows
@@ -48,10 +49,7 @@ func (e Election) Run(ctx context.Context, lead func(context.Context)) error {
 			}
 			continue
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(lookAgain):
-		}
+		_ = wake.Sleep(ctx, lookAgain) // the loop sees whether ctx has ended
 	}
 	return nil
 }
@@ -116,15 +114,10 @@ func (e Election) await(ctx context.Context, slower time.Duration, leading <-cha
 // resignIfSlow calls resign when fewer processes stand than at the election. If this leader's node failed, they would
 // have to wait for its long lease to expire.
 func (e Election) resignIfSlow(ctx context.Context, slower time.Duration, resign func()) {
-	for slower > 1 {
-		select {
-		case <-ctx.Done():
+	for slower > 1 && wake.Sleep(ctx, retryPeriod) == nil {
+		if e.slower() < slower {
+			resign()
 			return
-		case <-time.After(retryPeriod):
-			if e.slower() < slower {
-				resign()
-				return
-			}
 		}
 	}
 }

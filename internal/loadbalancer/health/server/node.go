@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"minato/internal/apply"
+	"minato/internal/sys/wake"
 )
 
 // family is the status of one IP family. Both families always have the same status here, because they are applied
@@ -143,10 +144,8 @@ func (s *Server) keep(ctx context.Context, addrs []netip.Addr, port uint16, h ht
 			s.vacancies.await(ctx)
 			continue
 		}
-		select {
-		case <-ctx.Done():
+		if wake.Sleep(ctx, pause) != nil {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

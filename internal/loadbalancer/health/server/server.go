@@ -9,6 +9,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,15 +86,9 @@ type port struct {
 
 // New makes a Server without open ports.
 func New(cfg Config) *Server {
-	if cfg.Timeout == 0 {
-		cfg.Timeout = time.Minute
-	}
-	if cfg.Port == 0 {
-		cfg.Port = model.HealthPort
-	}
-	if cfg.MetricsPort == 0 {
-		cfg.MetricsPort = model.MetricsPort
-	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute)
+	cfg.Port = cmp.Or(cfg.Port, model.HealthPort)
+	cfg.MetricsPort = cmp.Or(cfg.MetricsPort, model.MetricsPort)
 	if cfg.Failed == nil {
 		cfg.Failed = func(model.ServiceName, uint16, error) {}
 	}
