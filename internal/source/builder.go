@@ -9,7 +9,7 @@
 // them, and Load asks a Reader for them once. It does not decide which backends are used (model.Select does) and it
 // writes nothing back to the API.
 //
-// An object whose conversion or plan panics is set aside: the snapshots list it, and have a stand-in in its place.
+// An object whose conversion or plan panics is set aside: the snapshots list it, and have a fallback in its place.
 //
 // The files, in reading order:
 //
@@ -19,7 +19,7 @@
 //	objects.go       the objects of each kind, and which of them have changed
 //	world.go         joins Services and EndpointSlices, and writes the changes into a snapshot
 //	reading.go       sets aside objects whose conversion panics; isolate.go those whose plans panic
-//	standin.go       what is in force while an object is set aside
+//	fallback.go      what is in force while an object is set aside
 //	rejoin.go        the guards of the joins
 //	bounds.go        the limits for the size of an object
 //	claims.go        settles which Service gets an address

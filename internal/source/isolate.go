@@ -10,7 +10,7 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Isolate sets aside the objects for which plan panics, and publishes a snapshot with their stand-ins. A component
+// Isolate sets aside the objects for which plan panics, and publishes a snapshot with their fallbacks. A component
 // calls it after a panic, with the last snapshot that it took without one, or nil. So planning costs nothing extra
 // until something panics.
 func (b *Builder) Isolate(good *model.Snapshot, plan model.Planner) {
@@ -43,7 +43,7 @@ func (t *trial) try(s *model.Snapshot) *guard.Panic { return guard.Run(func() { 
 
 func (t *trial) passes(s *model.Snapshot) bool { return t.try(s) == nil }
 
-// held has the parts whose plans panic. The published snapshot has their stand-ins.
+// held has the parts whose plans panic. The published snapshot has their fallbacks.
 type held map[model.Part]hold
 
 type hold struct {
@@ -52,7 +52,7 @@ type hold struct {
 	objects []model.SetAside
 }
 
-// admit goes from good to next, and returns next with stand-ins for the parts that do not pass the trial. It finds them
+// admit goes from good to next, and returns next with fallbacks for the parts that do not pass the trial. It finds them
 // by halving the changes, so it also finds an object that panics only together with another one.
 func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
 	parts, found := model.ChangedParts(good, next), false
@@ -79,13 +79,13 @@ func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
 	return admitted
 }
 
-// setAside returns good with the first stand-in for a part of next that passes the trial.
+// setAside returns good with the first fallback for a part of next that passes the trial.
 func (h held) setAside(t *trial, p model.Part, good, next *model.Snapshot, failure *guard.Panic) *model.Snapshot {
 	objects, known := objectsOf(p, good, next)
 	instead, result := lastOrNothing(known), good
-	for _, standIn := range standInsForUnplanned(p, next, good) {
-		if s := good.With(standIn.set); t.passes(s) {
-			result, instead = s, standIn.instead
+	for _, fallback := range fallbacksForUnplanned(p, next, good) {
+		if s := good.With(fallback.set); t.passes(s) {
+			result, instead = s, fallback.instead
 			break
 		}
 	}
@@ -97,7 +97,7 @@ func (h held) setAside(t *trial, p model.Part, good, next *model.Snapshot, failu
 	return result
 }
 
-// follow returns next with the stand-ins that published has. It tries a part again when it has changed since last, or
+// follow returns next with the fallbacks that published has. It tries a part again when it has changed since last, or
 // when something that rarely changes may have been the other half of the cause.
 func (h held) follow(published, last, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(last, next)

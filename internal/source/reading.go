@@ -80,7 +80,7 @@ func apiVersion(kind string) string {
 	return "v1"
 }
 
-// Take puts a Reading into s, which is a field of b. An object that could not be read is set aside: its stand-in is in
+// Take puts a Reading into s, which is a field of b. An object that could not be read is set aside: its fallback is in
 // force until the next Reading.
 func Take[T any](b *Batch, s *Objects[T], r Reading[T]) {
 	if r.failed == nil {
@@ -88,7 +88,7 @@ func Take[T any](b *Batch, s *Objects[T], r Reading[T]) {
 	} else {
 		last, known := s.known[r.name]
 		aside := r.failed.SetAside
-		r.value, r.ok, aside.Instead = standInForUnread(r.failed.object, last, known)
+		r.value, r.ok, aside.Instead = fallbackForUnread(r.failed.object, last, known)
 		if b.unread[s] == nil {
 			b.unread[s] = map[model.ObjectName]model.SetAside{}
 		}

@@ -40,11 +40,11 @@ func Judge(ctx context.Context, client kube.API, move Switch) (v Verdict, err er
 	if at < 0 {
 		return v, fmt.Errorf("%s no longer runs ingress-nginx", move.From)
 	}
-	trial, err := cluster.Try(ctx, move.Class, move.Policy)
+	preview, err := cluster.Preview(ctx, move.Class, move.Policy)
 	if err != nil {
 		return v, err
 	}
-	s := successor{Controller: cluster.Controllers[at], snapshot: trial.Snapshot, plan: route.New(trial.Snapshot)}
+	s := successor{Controller: cluster.Controllers[at], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
 	for _, i := range cluster.Ingresses {
 		switch today := s.Ingresses[i.Name] != nil; {
 		case s.takes(i) && s.closes(i):
@@ -61,8 +61,8 @@ func Judge(ctx context.Context, client kube.API, move Switch) (v Verdict, err er
 		name, _ := move.Policy.ConfigMapOf(class)
 		needed = append(needed, name)
 	}
-	if trial.SearchRefused != "" || cluster.Lacks("ingressclasses") || cluster.Lacks("ConfigMap", needed...) {
-		return v, errors.New(cmp.Or(trial.SearchRefused, strings.Join(cluster.NotRead(), "; ")))
+	if preview.SearchRefused != "" || cluster.Lacks("ingressclasses") || cluster.Lacks("ConfigMap", needed...) {
+		return v, errors.New(cmp.Or(preview.SearchRefused, strings.Join(cluster.NotRead(), "; ")))
 	}
 	v.NotRead = cluster.NotRead()
 	return v, nil

@@ -31,8 +31,8 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 		if err != nil {
 			return fmt.Errorf("read the flags of %s: %w", s.title(), err)
 		}
-		trial, err := m.Try(ctx, s.mainClass(), policy)
-		s.snapshot, s.unread = trial.Snapshot, cmp.Or(s.unread, trial.SearchRefused)
+		preview, err := m.Preview(ctx, s.mainClass(), policy)
+		s.snapshot, s.unread = preview.Snapshot, cmp.Or(s.unread, preview.SearchRefused)
 		return err
 	}
 	name, named := m.chosen.ConfigMapOf(s.mainClass())

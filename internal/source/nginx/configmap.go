@@ -61,7 +61,7 @@ func (g *Global) For(class string, flags []string, defaults map[string]string, n
 	maps.Copy(data, defaults)
 	maps.Copy(data, g.data)
 	out := ReadInstallation(Installation{Class: class, ConfigMap: g.ConfigMap, Data: data, Flags: flags, Named: named})
-	if g.data == nil { // a stand-in is closed without a key
+	if g.data == nil { // a fallback is closed without a key
 		out.Closed.All = append(out.Closed.All, g.Closed.All...)
 	}
 	out.Unprotected = out.Closed.All

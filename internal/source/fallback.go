@@ -15,7 +15,7 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// A stand-in is in force while an object is set aside. Usually it is the last good version. But that version must not
+// A fallback is in force while an object is set aside. Usually it is the last good version. But that version must not
 // let in clients whom the newest one may keep out, and without it, the object's addresses and paths must not go to
 // others.
 
@@ -32,12 +32,12 @@ const (
 
 var errSetAside = errors.New("it is set aside, because minato cannot read it")
 
-// standInForUnread returns the stand-in for an object that could not be read; ok is false if there is none. last is
+// fallbackForUnread returns the fallback for an object that could not be read; ok is false if there is none. last is
 // the version in force, if one is known.
-func standInForUnread[T any](o metav1.Object, last T, known bool) (v T, ok bool, instead string) {
+func fallbackForUnread[T any](o metav1.Object, last T, known bool) (v T, ok bool, instead string) {
 	var special any
 	// A panic in here leaves the last good version.
-	guard.Run(func() { special, instead = specialStandIn(o, last, known) })
+	guard.Run(func() { special, instead = specialFallback(o, last, known) })
 	if v, ok = special.(T); ok {
 		return v, true, instead
 	}
@@ -51,8 +51,8 @@ func lastOrNothing(known bool) string {
 	return withoutEffect
 }
 
-// specialStandIn returns a value of the same type as last, or nil if the last good version, or else nothing, is right.
-func specialStandIn(o metav1.Object, last any, known bool) (standIn any, instead string) {
+// specialFallback returns a value of the same type as last, or nil if the last good version, or else nothing, is right.
+func specialFallback(o metav1.Object, last any, known bool) (fallback any, instead string) {
 	name, instead := NameOf(o), lastOrNothing(known)
 	switch last := last.(type) {
 	case *ServiceObject:
@@ -200,19 +200,19 @@ func closedHosts(i *model.Ingress) *model.Ingress {
 	return out
 }
 
-// standIn is a version of a part that may take the place of one whose plan panics.
-type standIn struct {
+// fallback is a version of a part that may take the place of one whose plan panics.
+type fallback struct {
 	set     func(*model.Edit)
 	instead string
 }
 
-// standInsForUnplanned returns the stand-ins for a part, the best one first. good has its last good version, if any.
-func standInsForUnplanned(p model.Part, newest, good *model.Snapshot) []standIn {
-	service := func(s *model.Service, instead string) []standIn {
-		return []standIn{{func(e *model.Edit) { e.SetService(s) }, instead}}
+// fallbacksForUnplanned returns the fallbacks for a part, the best one first. good has its last good version, if any.
+func fallbacksForUnplanned(p model.Part, newest, good *model.Snapshot) []fallback {
+	service := func(s *model.Service, instead string) []fallback {
+		return []fallback{{func(e *model.Edit) { e.SetService(s) }, instead}}
 	}
-	ingress := func(i *model.Ingress, instead string) standIn {
-		return standIn{func(e *model.Edit) { e.SetIngress(i) }, instead}
+	ingress := func(i *model.Ingress, instead string) fallback {
+		return fallback{func(e *model.Edit) { e.SetIngress(i) }, instead}
 	}
 	switch p.Kind {
 	case model.ServicePart:
@@ -227,16 +227,16 @@ func standInsForUnplanned(p model.Part, newest, good *model.Snapshot) []standIn 
 		if i == nil || !i.Restricts() && i.Policy.Answer == nil {
 			break
 		}
-		all := []standIn{ingress(closedPaths(i), pathsClosed), ingress(closedHosts(i), hostsClosed)}
+		all := []fallback{ingress(closedPaths(i), pathsClosed), ingress(closedHosts(i), hostsClosed)}
 		if last != nil {
 			all = append(all, ingress(closedPaths(last), pathsClosed))
 		}
 		return all
 	case model.GatewayPart: // its last good version may rest on a grant that is gone
-		return []standIn{{func(e *model.Edit) { e.Copy(model.Empty(), p) }, withoutEffect}}
+		return []fallback{{func(e *model.Edit) { e.Copy(model.Empty(), p) }, withoutEffect}}
 	case model.NodePart:
 		if n := newest.NodeNamed(p.Name.Name); n != nil && good.NodeNamed(n.Name) == nil {
-			return []standIn{{func(e *model.Edit) { e.SetNode(bareNode(n)) }, withoutEffect}}
+			return []fallback{{func(e *model.Edit) { e.SetNode(bareNode(n)) }, withoutEffect}}
 		}
 	}
 	return nil

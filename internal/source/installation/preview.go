@@ -15,17 +15,17 @@ import (
 	"minato/internal/source"
 )
 
-// Trial is the state of an Ingress pod that has read the cluster.
-type Trial struct {
+// Preview is the state of an Ingress pod that has read the cluster.
+type Preview struct {
 	// Snapshot has no nodes and no endpoints.
 	Snapshot *model.Snapshot
 	// SearchRefused is the API's answer if the account may not look for the ConfigMap of ingress-nginx.
 	SearchRefused string
 }
 
-// Try reads the cluster as an Ingress pod with these flags would. class is its --ingress-class.
-func (c *Cluster) Try(ctx context.Context, class string, policy model.IngressPolicy) (Trial, error) {
-	r := &trialReader{Cluster: c, certificate: sync.OnceValues(c.standInCertificate)}
+// Preview reads the cluster as an Ingress pod with these flags would. class is its --ingress-class.
+func (c *Cluster) Preview(ctx context.Context, class string, policy model.IngressPolicy) (Preview, error) {
+	r := &previewReader{Cluster: c, certificate: sync.OnceValues(c.standInCertificate)}
 	s, _, err := source.Load(ctx, r, source.Options{Jobs: source.Jobs{Ingresses: true},
 		Policy: source.Policy{IngressClass: class, IngressPolicy: policy},
 		// Without the list of all certificates, only those in use are read.
@@ -33,17 +33,17 @@ func (c *Cluster) Try(ctx context.Context, class string, policy model.IngressPol
 			return in.Is(source.SliceKind) || in.Is(source.SecretKind) && in.Names == nil
 		}})
 	refused, _ := r.refused.Load().(string)
-	return Trial{s, refused}, err
+	return Preview{s, refused}, err
 }
 
-// trialReader repeats the lists that a Cluster has read, and makes up the objects that cannot be seen.
-type trialReader struct {
+// previewReader repeats the lists that a Cluster has read, and makes up the objects that cannot be seen.
+type previewReader struct {
 	*Cluster
 	certificate func() (map[string][]byte, error)
-	refused     atomic.Value // see Trial.SearchRefused
+	refused     atomic.Value // see Preview.SearchRefused
 }
 
-func (r *trialReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
+func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	switch {
 	case k.Is(source.IngressKind):
 		return yieldAll(slices.Values(r.ingresses), yield)
@@ -74,7 +74,7 @@ func yieldAll[O source.Object](all iter.Seq[O], yield func(source.Object)) error
 	return nil
 }
 
-func (r *trialReader) standIn(k source.Kind, name model.ObjectName) (o source.Object, err error) {
+func (r *previewReader) standIn(k source.Kind, name model.ObjectName) (o source.Object, err error) {
 	o = k.New()
 	o.SetNamespace(name.Namespace)
 	o.SetName(name.Name)
