@@ -16,7 +16,7 @@ func annotate(i *model.Ingress, pairs ...string) *model.Ingress {
 	for n := 0; n < len(pairs); n += 2 {
 		all[nginx.Prefix+pairs[n]] = pairs[n+1]
 	}
-	s := nginx.Read(i.Name.Namespace, all)
+	s := nginx.ReadFor(nil, i.Name.Namespace, all)
 	i.Policy, i.Regex, i.Server.Snippet = s.Policy, s.Regex, s.Server
 	i.Protection, i.Findings = model.Protection{Annotations: s.Closed, Hosts: s.ClosesHosts}, s.Findings
 	return i

@@ -40,6 +40,8 @@ type Cluster struct {
 	services  []*corev1.Service
 	workloads []*workload
 	pods      []*workload
+	listed    source.Memory // the Ingresses, classes and Services again, for Preview
+
 	reader    source.Reader // for ConfigMaps and Secrets, which are read only when something names them
 	whyUnread string        // if the reader cannot see an object
 
@@ -57,7 +59,7 @@ const (
 
 func newCluster(r source.Reader, whyUnread string) *Cluster {
 	return &Cluster{reader: r, whyUnread: whyUnread, classes: map[string]*networkingv1.IngressClass{},
-		notRead: map[unreadKind][]string{}}
+		listed: source.Memory{}, notRead: map[unreadKind][]string{}}
 }
 
 // Read reads a cluster. The account must be allowed to list its Ingresses and Services.
@@ -112,10 +114,13 @@ func (c *Cluster) add(o runtime.Object) {
 	switch o := o.(type) {
 	case *networkingv1.Ingress:
 		c.ingresses = append(c.ingresses, o)
+		c.listed.Put(o)
 	case *networkingv1.IngressClass:
 		c.classes[o.Name] = o
+		c.listed.Put(o)
 	case *corev1.Service:
 		c.services = append(c.services, o)
+		c.listed.Put(o)
 	case *appsv1.Deployment:
 		c.workloads = appendWorkload(c.workloads, workload{kind: "Deployment", name: source.NameOf(o),
 			template: o.Spec.Template, replicas: o.Spec.Replicas})

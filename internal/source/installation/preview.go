@@ -3,9 +3,6 @@ package installation
 import (
 	"context"
 	"errors"
-	"iter"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -44,13 +41,8 @@ type previewReader struct {
 }
 
 func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	switch {
-	case k.Is(source.IngressKind):
-		return yieldAll(slices.Values(r.ingresses), yield)
-	case k.Is(source.IngressClassKind):
-		return yieldAll(maps.Values(r.classes), yield)
-	case k.Is(source.ServiceKind):
-		return yieldAll(slices.Values(r.services), yield)
+	if k.Is(source.IngressKind, source.IngressClassKind, source.ServiceKind) {
+		return r.listed.Each(ctx, k, q, yield)
 	}
 	switch err := r.reader.Each(ctx, k, q, yield); {
 	case !source.IsUnread(err):
@@ -65,13 +57,6 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 		yield(standIn)
 	}
 	return err
-}
-
-func yieldAll[O source.Object](all iter.Seq[O], yield func(source.Object)) error {
-	for o := range all {
-		yield(o)
-	}
-	return nil
 }
 
 func (r *previewReader) standIn(k source.Kind, name model.ObjectName) (o source.Object, err error) {

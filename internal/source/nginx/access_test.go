@@ -14,7 +14,7 @@ func readPairs(pairs ...string) Settings {
 	for i := 0; i < len(pairs); i += 2 {
 		all[Prefix+pairs[i]] = pairs[i+1]
 	}
-	return Read("default", all)
+	return ReadFor(nil, "default", all)
 }
 
 // TestOddValuesOfProtection has the results of the parsers of ingress-nginx 1.15.

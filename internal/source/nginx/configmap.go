@@ -84,7 +84,7 @@ const inheritedKeys = "client-body-buffer-size custom-http-errors disable-proxy-
 	"proxy-send-timeout relative-redirects service-upstream ssl-redirect upstream-hash-by upstream-hash-by-subset " +
 	"upstream-hash-by-subset-size use-port-in-redirects"
 
-// ReadInstallation reads the ConfigMap and the flags. Like Read, it never fails.
+// ReadInstallation reads the ConfigMap and the flags. Like ReadFor, it never fails.
 func ReadInstallation(in Installation) *Global {
 	data := in.Data
 	g := &Global{data: data, inherited: map[string]string{}, Controller: model.Controller{Class: in.Class,

@@ -48,13 +48,8 @@ type Settings struct {
 	Read      map[string]bool // names of the annotations that are dealt with
 }
 
-// Read reads all annotations of an Ingress in a namespace, for a class of minato's own. Those that are not in
-// Settings.Read are not known to this package.
-func Read(namespace string, annotations map[string]string) Settings {
-	return ReadFor(nil, namespace, annotations)
-}
-
-// ReadFor is Read for a class that was taken over, unless class is nil.
+// ReadFor reads all annotations of an Ingress in a namespace, for a class that was taken over or, if class is nil, for
+// one of minato's own. Those that are not in Settings.Read are not known to this package.
 func ReadFor(class *Global, namespace string, annotations map[string]string) Settings {
 	r := reader{class: class, namespace: namespace, annotations: annotations, Settings: Settings{Read: map[string]bool{}}}
 	r.readAuthVariables()

@@ -263,17 +263,18 @@ func TestAnnotations(t *testing.T) {
 			name, value, _ := strings.Cut(pair, "=")
 			set[Prefix+name] = value
 		}
-		if got := c.get(Read("default", set)); got != c.absent {
+		if got := c.get(ReadFor(nil, "default", set)); got != c.absent {
 			t.Errorf("without %s: %v, want %v", c.name, got, c.absent)
 		}
 		set[Prefix+c.name] = c.valid
-		if s := Read("default", set); c.get(s) != c.want || len(s.Findings)+len(s.Closed) > 0 || !s.Read[Prefix+c.name] {
+		if s := ReadFor(nil, "default", set); c.get(s) != c.want || len(s.Findings)+len(s.Closed) > 0 ||
+			!s.Read[Prefix+c.name] {
 			t.Errorf("%s %q: %v, want %v; problems %q %q", c.name, c.valid, c.get(s), c.want, s.Findings, s.Closed)
 		}
 		if set[Prefix+c.name] = c.invalid; c.invalid == "" {
 			continue
 		}
-		s := Read("default", set)
+		s := ReadFor(nil, "default", set)
 		if c.closed != (len(s.Closed) > 0) || !c.closed && (len(s.Findings) == 0 || c.get(s) != c.absent) &&
 			!strings.HasPrefix(c.name, "session-cookie-") && c.name != "cors-allow-origin" {
 			t.Errorf("%s %q: %v, problems %q, closed %q", c.name, c.invalid, c.get(s), s.Findings, s.Closed)
@@ -289,7 +290,7 @@ func TestOrigins(t *testing.T) {
 	for value, want := range map[string]string{
 		"https://a.example.com, b.example.com": "https://a.example.com", "https://a.example.com/": "*", "$http_origin": "*",
 	} {
-		s := Read("default", map[string]string{Prefix + "enable-cors": "true", Prefix + "cors-allow-origin": value})
+		s := ReadFor(nil, "default", map[string]string{Prefix + "enable-cors": "true", Prefix + "cors-allow-origin": value})
 		if got := strings.Join(s.Policy.CORS.Origins, " "); got != want || len(s.Findings) != 1 {
 			t.Errorf("%q: %q, want %q; problems %q", value, got, want, s.Findings)
 		}
@@ -305,7 +306,8 @@ func TestSatisfiedAnnotations(t *testing.T) {
 		"preserve-trailing-slash": "true", "auth-cache-key": "$remote_user", "proxy-ssl-verify": "off",
 		"disable-proxy-intercept-errors": "true",
 	} {
-		if s := Read("default", map[string]string{Prefix + name: value}); !s.Read[Prefix+name] || len(s.Findings) > 0 {
+		s := ReadFor(nil, "default", map[string]string{Prefix + name: value})
+		if !s.Read[Prefix+name] || len(s.Findings) > 0 {
 			t.Errorf("%s %q: read %t, problems %q", name, value, s.Read[Prefix+name], s.Findings)
 		}
 	}
@@ -347,7 +349,7 @@ func TestSnippets(t *testing.T) {
 		{snippet: "proxy_set_header X-Minato-Passes '';", closed: true},
 		{snippet: `add_header X a\nb;`, want: "X=a b"}, {snippet: `proxy_set_header X a\nb;`, closed: true},
 	} {
-		s := Read("default", map[string]string{Prefix + "configuration-snippet": c.snippet})
+		s := ReadFor(nil, "default", map[string]string{Prefix + "configuration-snippet": c.snippet})
 		var got []string
 		for _, h := range s.Policy.ResponseHeaders {
 			got = append(got, h.Name+"="+h.Value.String())
@@ -370,7 +372,7 @@ func TestARewriteKeepsTheQuery(t *testing.T) {
 		"https://new/$1": "https://new/${1}${is_args}${args}", "https://new/$1?": "https://new/${1}",
 		"https://new/?a=$1": "https://new/?a=${1}${and_args}", "$scheme://new/": "${scheme}://new/${is_args}${args}",
 	} {
-		s := Read("default", map[string]string{Prefix + "rewrite-target": target})
+		s := ReadFor(nil, "default", map[string]string{Prefix + "rewrite-target": target})
 		if a := s.Policy.Answer; a == nil || a.Status != 302 || a.Location.String() != want {
 			t.Errorf("%s: %+v", target, a)
 		}
@@ -378,19 +380,19 @@ func TestARewriteKeepsTheQuery(t *testing.T) {
 	for target, want := range map[string]string{
 		"/$1": "/${1}", "/$1?": "/${1}", "/x.php?a=$1": "/x.php?a=${1}${and_args}", "/x.php?a=$1?": "/x.php?a=${1}",
 	} {
-		p := Read("default", map[string]string{Prefix + "rewrite-target": target}).Policy
+		p := ReadFor(nil, "default", map[string]string{Prefix + "rewrite-target": target}).Policy
 		if got := p.Rewrite.String() + p.RewriteQuery.String(); got != want {
 			t.Errorf("%s is read as %s", target, got)
 		}
 	}
-	if s := Read("default", map[string]string{Prefix + "rewrite-target": "https://$pid"}); len(s.Closed) == 0 {
+	if s := ReadFor(nil, "default", map[string]string{Prefix + "rewrite-target": "https://$pid"}); len(s.Closed) == 0 {
 		t.Error("an address that cannot be read does not close the Ingress")
 	}
 }
 
 // TestSignInWithAnAnswer is the documented configuration of vouch-proxy.
 func TestSignInWithAnAnswer(t *testing.T) {
-	s := Read("default", map[string]string{
+	s := ReadFor(nil, "default", map[string]string{
 		Prefix + "auth-url":     "https://vouch.example.com/validate",
 		Prefix + "auth-signin":  "https://vouch.example.com/login?url=$request_uri&error=$auth_resp_err",
 		Prefix + "auth-snippet": "auth_request_set $auth_resp_err $upstream_http_x_vouch_err;",
@@ -407,7 +409,7 @@ func FuzzRead(f *testing.F) {
 	f.Add("auth-url", "https://$host/x")
 	f.Add("rewrite-target", "/$1${2}")
 	f.Fuzz(func(t *testing.T, name, value string) {
-		s := Read("default", map[string]string{Prefix + name: value})
+		s := ReadFor(nil, "default", map[string]string{Prefix + name: value})
 		for _, h := range s.Policy.ResponseHeaders {
 			if !headerName.MatchString(h.Name) {
 				t.Errorf("%q gives the header %q", value, h.Name)

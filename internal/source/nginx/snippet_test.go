@@ -33,7 +33,8 @@ func TestDirectivesWithAFieldInThePolicy(t *testing.T) {
 		{"expires 1M;", "ssl-redirect", "true", seconds, "2592000"},
 		{"expires -1;", "ssl-redirect", "true", seconds, "-1"},
 	} {
-		s := Read("default", map[string]string{Prefix + "configuration-snippet": c.snippet, Prefix + c.annotation: c.value})
+		s := ReadFor(nil, "default",
+			map[string]string{Prefix + "configuration-snippet": c.snippet, Prefix + c.annotation: c.value})
 		if got := c.get(s.Policy); got != c.want || len(s.Closed)+len(s.Findings) > 0 {
 			t.Errorf("%s: %q, want %q; closed %q, problems %q", c.snippet, got, c.want, s.Closed, s.Findings)
 		}
@@ -42,7 +43,8 @@ func TestDirectivesWithAFieldInThePolicy(t *testing.T) {
 
 func TestOddConditionsCloseTheirSnippet(t *testing.T) {
 	for _, condition := range []string{"", "()", "( )", `"(" ")"`, `")"`, "($host =)", "($host < 1)", "(a)", `("")`} {
-		s := Read("default", map[string]string{Prefix + "configuration-snippet": "if " + condition + " { return 403; }"})
+		s := ReadFor(nil, "default",
+			map[string]string{Prefix + "configuration-snippet": "if " + condition + " { return 403; }"})
 		if len(s.Closed) == 0 {
 			t.Errorf("%s is accepted", condition)
 		}
