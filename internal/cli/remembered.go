@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/model"
 	"minato/internal/run/instance"
 )
 
@@ -102,10 +103,4 @@ func withNodes(c instance.Config, nodes []instance.Node) instance.Config {
 	return c
 }
 
-func commaList[T fmt.Stringer](all []T) string {
-	var texts []string
-	for _, v := range all {
-		texts = append(texts, v.String())
-	}
-	return strings.Join(texts, ",")
-}
+func commaList[T fmt.Stringer](all []T) string { return strings.Join(model.Strings(all), ",") }

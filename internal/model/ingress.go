@@ -51,7 +51,7 @@ type Ingress struct {
 	Server      ServerSettings
 	Overrides   Overrides
 	Controller  *Controller // nil unless it is Adopted
-	// Written is kept because annotations mean something else in a class that is taken over. It is nil in a stand-in.
+	// Written is kept because annotations mean something else in a class that is taken over. It is nil in a fallback.
 	Written *WrittenIngress
 }
 

@@ -185,7 +185,7 @@ func (s *server) events(w http.ResponseWriter, r *http.Request) {
 	refreshed := wake.New()
 	for _, refresh := range s.refreshers() {
 		reading.Go(func() {
-			for open := true; open; open = sleep(ctx, pollInterval) {
+			for open := true; open; open = wake.Sleep(ctx, pollInterval) == nil {
 				refresh(ctx)
 				refreshed.Notify()
 			}
@@ -193,7 +193,7 @@ func (s *server) events(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	var last []byte
-	for open := true; open; open = sleep(ctx, updatePause) {
+	for open := true; open; open = wake.Sleep(ctx, updatePause) == nil {
 		now, err := json.Marshal(s.take(filterOf(r)))
 		if err != nil {
 			panic(err) // cannot happen: strings, numbers and addresses only
@@ -210,16 +210,6 @@ func (s *server) events(w http.ResponseWriter, r *http.Request) {
 		case <-refreshed:
 		case <-time.After(pollInterval):
 		}
-	}
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

@@ -43,17 +43,10 @@ func ContainerPortList(ports []model.Port) string {
 }
 
 // Join lists values with commas.
-func Join[T fmt.Stringer](all []T) string { return strings.Join(texts(all), ", ") }
-
-func texts[T fmt.Stringer](all []T) (parts []string) {
-	for _, v := range all {
-		parts = append(parts, v.String())
-	}
-	return parts
-}
+func Join[T fmt.Stringer](all []T) string { return strings.Join(model.Strings(all), ", ") }
 
 // Few lists addresses, but only the first ones if there are many.
-func Few(all []netip.Addr) string { return plural.List(texts(all), MaxAddrs) }
+func Few(all []netip.Addr) string { return plural.List(model.Strings(all), MaxAddrs) }
 
 // SomeOf lists texts, but only the first ones if there are many.
 func SomeOf(all []string) string { return cmp.Or(plural.List(all, MaxAddrs), "none") }

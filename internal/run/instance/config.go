@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"minato/internal/model"
 )
 
 // The defaults: three nodes on a network of their own. Family.complete has the default address ranges.
@@ -168,7 +170,7 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 		inside := func(p netip.Prefix) bool { return p.Contains(r.First) && p.Contains(r.Last) }
 		if networks := c.NodeCIDRs(); !slices.ContainsFunc(networks, inside) {
 			return fmt.Errorf("--lb-range %s is not in the network of the nodes, %s, so no machine there would ask for it", r,
-				joined(networks))
+				strings.Join(model.Strings(networks), " and "))
 		}
 		for _, u := range users {
 			if r.Contains(u.addr) {
@@ -180,14 +182,6 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 		}
 	}
 	return nil
-}
-
-func joined(prefixes []netip.Prefix) string {
-	var all []string
-	for _, p := range prefixes {
-		all = append(all, p.String())
-	}
-	return strings.Join(all, " and ")
 }
 
 // Changed returns the flag of the first setting in want that cannot change while the instance has state; empty if there

@@ -86,7 +86,7 @@ func isLeaderWork(component string) bool {
 // addresses lists those for which the node is chosen on the LAN.
 func (p *Process) addresses() (rows []report.Address) {
 	for _, a := range p.Node.Announced() {
-		rows = append(rows, report.Address{Address: a.Addr, Services: names(a.Services), Node: p.Node.Name(),
+		rows = append(rows, report.Address{Address: a.Addr, Services: model.Strings(a.Services), Node: p.Node.Name(),
 			Announced: a.Problem == "", Reason: cmp.Or(a.Problem, a.Warning)})
 	}
 	return rows
@@ -102,7 +102,7 @@ func withPlan(rows []report.Address, plan *announce.Plan) []report.Address {
 		if own[a.Addr] {
 			continue
 		}
-		row := report.Address{Address: a.Addr, Services: names(a.Services), Node: a.Node, BGP: routing(a)}
+		row := report.Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
 		switch {
 		case a.Why != 0:
 			row.Reason = a.Why.String()
@@ -146,11 +146,4 @@ func whyNone(left []announce.LeftOut) string {
 		reasons = append(reasons, fmt.Sprintf("`minato show announcements` has %d more", len(left)-named))
 	}
 	return strings.Join(reasons, "; ")
-}
-
-func names(services []model.ServiceName) (all []string) {
-	for _, s := range services {
-		all = append(all, s.String())
-	}
-	return all
 }

@@ -95,11 +95,7 @@ const usualLAN = 24
 
 func (lb Balancers) unannounced(s *model.Service, a *announce.Announcement) (why string, advice []string,
 	certain bool) {
-	var reasons []string
-	for _, node := range a.LeftOut() {
-		reasons = append(reasons, node.String())
-	}
-	l := lb.Snapshot.LoadBalancing
+	reasons, l := model.Strings(a.LeftOut()), lb.Snapshot.LoadBalancing
 	switch pool := l.Pool(a.Addr); {
 	case a.Why == announce.Unadvertised && pool.OnlyRouted():
 		advice = append(advice, "let the serviceSelectors of a BGPAdvertisement of the pool select the Service")

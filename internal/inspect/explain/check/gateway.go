@@ -55,7 +55,7 @@ func (c gatewayCheck) gateway(g *model.Gateway) {
 	}
 	if s := c.Snapshot.Service(model.FrontOf(g.Ref.ObjectName)); s != nil && a.Own(g) && !c.Planned &&
 		slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied }) &&
-		!slices.ContainsFunc(slices.Collect(s.AllBackends()), func(b *model.Backend) bool { return b.Ready }) {
+		!s.HasReadyBackend() {
 		c.found(model.ClassUnserved, Broken, g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", "no proxy of its "+
 			"class is ready",
 			"`minato status` shows the state of the proxies")
