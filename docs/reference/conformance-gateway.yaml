@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-28T15:49:36Z"
+date: "2026-12-28T23:58:57Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: minato
   project: minato
   url: https://example.com/minato
-  version: 9ad3b34c
+  version: fbbe917d
 kind: ConformanceReport
 mode: default
 profiles:
