@@ -21,26 +21,24 @@ import (
 // gatewayKind is a kind of the Gateway API. Its older versions have no field that v1 lacks.
 type gatewayKind struct {
 	builtIn
-	served  []string // by the current CRDs, beside v1
 	removed []string // versions that only older CRDs serve
 }
 
-func gatewayKindOf(empty runtime.Object, served, removed string) gatewayKind {
-	return gatewayKind{builtIn{apiVersion: model.GatewayGroup + "/v1", empty: empty}, strings.Fields(served),
-		strings.Fields(removed)}
+func gatewayKindOf(empty runtime.Object, removed string) gatewayKind {
+	return gatewayKind{builtIn{apiVersion: model.GatewayGroup + "/v1", empty: empty}, strings.Fields(removed)}
 }
 
 var gatewayKinds = []gatewayKind{
-	gatewayKindOf(&gatewayv1.GatewayClass{}, "v1beta1", "v1alpha2"),
-	gatewayKindOf(&gatewayv1.Gateway{}, "v1beta1", "v1alpha2"),
-	gatewayKindOf(&gatewayv1.ListenerSet{}, "", ""),
-	gatewayKindOf(&gatewayv1.HTTPRoute{}, "v1beta1", "v1alpha2"),
-	gatewayKindOf(&gatewayv1.GRPCRoute{}, "", "v1alpha2"),
-	gatewayKindOf(&gatewayv1.TLSRoute{}, "v1alpha2 v1alpha3", ""),
-	gatewayKindOf(&gatewayv1.TCPRoute{}, "v1alpha2", ""),
-	gatewayKindOf(&gatewayv1.UDPRoute{}, "v1alpha2", ""),
-	gatewayKindOf(&gatewayv1.ReferenceGrant{}, "v1beta1", "v1alpha2"),
-	gatewayKindOf(&gatewayv1.BackendTLSPolicy{}, "v1alpha3", ""),
+	gatewayKindOf(&gatewayv1.GatewayClass{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.Gateway{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.ListenerSet{}, ""),
+	gatewayKindOf(&gatewayv1.HTTPRoute{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.GRPCRoute{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.TLSRoute{}, ""),
+	gatewayKindOf(&gatewayv1.TCPRoute{}, ""),
+	gatewayKindOf(&gatewayv1.UDPRoute{}, ""),
+	gatewayKindOf(&gatewayv1.ReferenceGrant{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.BackendTLSPolicy{}, ""),
 }
 
 // readGatewayAPI reads an object of the Gateway API's group.
@@ -58,7 +56,8 @@ func (s *Set) readGatewayAPI(o *object) {
 		s.report(o, "apiVersion", fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind,
 			version), true)
 	}
-	if slices.Contains(k.served, version) || slices.Contains(k.removed, version) {
+	read := func(own gateway.Kind) bool { return own.Name == k.kind() && slices.Contains(own.Versions, version) }
+	if slices.ContainsFunc(gateway.Kinds(), read) || slices.Contains(k.removed, version) {
 		k.apiVersion = o.apiVersion
 	}
 	s.decode(o, k.builtIn)
