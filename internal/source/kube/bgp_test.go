@@ -27,9 +27,7 @@ func TestAMissingRightForBGPIsReportedUntilItIsGranted(t *testing.T) {
 		"secrets":           "the account may not read the Secret metallb-system/md5",
 	} {
 		t.Run(resource, func(t *testing.T) {
-			client, core := metalLBClient(), fake.NewClientset(namespace, &corev1.Secret{Type: corev1.SecretTypeBasicAuth,
-				ObjectMeta: metav1.ObjectMeta{Namespace: source.PoolConfigNamespace, Name: "md5"},
-				Data:       map[string][]byte{"password": []byte("x")}})
+			client, core := metalLBClient(), withPassword()
 			if err := errors.Join(client.Tracker().Add(custom("IPAddressPool", "odd", map[string]any{"addresses": "all"})),
 				client.Tracker().Add(custom("BGPPeer", "router", map[string]any{"myASN": int64(1), "peerASN": int64(2),
 					"peerAddress": "192.0.2.1", "passwordSecret": map[string]any{"name": "md5"}}))); err != nil {
@@ -66,9 +64,7 @@ func TestAMissingRightForBGPIsReportedUntilItIsGranted(t *testing.T) {
 }
 
 func TestSecretsAreRequestedOnlyOnceAPeerNamesOne(t *testing.T) {
-	client, core := metalLBClient(), fake.NewClientset(namespace, &corev1.Secret{Type: corev1.SecretTypeBasicAuth,
-		ObjectMeta: metav1.ObjectMeta{Namespace: source.PoolConfigNamespace, Name: "md5"},
-		Data:       map[string][]byte{"password": []byte("x")}})
+	client, core := metalLBClient(), withPassword()
 	add := func(name, address, secret string) {
 		t.Helper()
 		peer := custom("BGPPeer", name, map[string]any{"myASN": int64(1), "peerASN": int64(2), "peerAddress": address,
@@ -95,4 +91,11 @@ func TestSecretsAreRequestedOnlyOnceAPeerNamesOne(t *testing.T) {
 		}
 		return len(s.LoadBalancing.Peers) == 2 && s.LoadBalancing.Peers[1].Session.Password == "x"
 	})
+}
+
+// withPassword returns an API that has the Secret md5.
+func withPassword() *fake.Clientset {
+	return fake.NewClientset(namespace, &corev1.Secret{Type: corev1.SecretTypeBasicAuth,
+		ObjectMeta: metav1.ObjectMeta{Namespace: source.PoolConfigNamespace, Name: "md5"},
+		Data:       map[string][]byte{"password": []byte("x")}})
 }
