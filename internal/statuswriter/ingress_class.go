@@ -48,7 +48,7 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at locatio
 // withoutStranded leaves out the load balancer addresses of a Service that are in a network which the nodes have left.
 func (w *IngressWriter) withoutStranded(s *model.Snapshot, addrs []netip.Addr, of *model.Service) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
-		_, stranded := ipam.Outside(s.LoadBalancing, w.cfg.FormerNetworks, a)
+		_, _, stranded := ipam.Outside(s.LoadBalancing, w.cfg.FormerNetworks, a)
 		return stranded && slices.Contains(of.LoadBalancerAddrs, a)
 	})
 }

@@ -18,8 +18,8 @@ const outsideNetwork = "AddressOutsideNetwork"
 func (a API) outside(l *model.LoadBalancing, addrs []netip.Addr) (text string, stranded bool) {
 	var all []string
 	for _, addr := range addrs {
-		if text, moved := ipam.Outside(l, a.FormerNetworks, addr); text != "" {
-			all, stranded = append(all, text), stranded || moved
+		if why, advice, moved := ipam.Outside(l, a.FormerNetworks, addr); why != "" {
+			all, stranded = append(all, why, advice), stranded || moved
 		}
 	}
 	return strings.Join(all, "; "), stranded

@@ -62,7 +62,7 @@ func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState
 func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontState, svc *model.Service,
 	r *readiness) model.Condition {
 	given := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
-		_, stranded := ipam.Outside(s.LoadBalancing, fs.cfg.FormerNetworks, a)
+		_, _, stranded := ipam.Outside(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a)
 	})
 	if r.addresses = model.Strings(given); len(g.Addresses) == 0 {

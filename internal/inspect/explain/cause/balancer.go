@@ -64,8 +64,7 @@ func ByOthers(a *announce.Announcement) bool {
 // a route could help.
 func (lb Balancers) Unreachable(s *model.Service, a *announce.Announcement) (why string, advice []string,
 	certain bool) {
-	text, stranded := ipam.Outside(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
-	cause, cure, _ := strings.Cut(text, "; ")
+	cause, cure, stranded := ipam.Outside(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
 	switch {
 	case stranded:
 		return cause, []string{cure}, true
@@ -75,7 +74,7 @@ func (lb Balancers) Unreachable(s *model.Service, a *announce.Announcement) (why
 	if cause, cure, _ := strings.Cut(lb.Nodes.Unannounced(a.Node, a.Addr), "; "); cause != "" {
 		return cause, []string{cure}, true
 	}
-	if text != "" {
+	if cause != "" {
 		return cause, []string{cure}, false
 	}
 	if lb.Foreign && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeNamed(a.Node).NoLoadBalancers {
