@@ -200,7 +200,7 @@ func TestAClassFollowsOnlyTheConfigMapsThatItNames(t *testing.T) {
 }
 
 func TestACanaryWeightAboveTheTotalIsAllRequests(t *testing.T) {
-	n := annotations.Read("shop", keys{nginx + "canary": "true", nginx + "canary-weight": "150"})
+	n := annotations.ReadFor(nil, "shop", keys{nginx + "canary": "true", nginx + "canary-weight": "150"})
 	if n.Canary.Weight != n.Canary.Total || len(n.Findings) > 0 {
 		t.Errorf("%v, with the problems %v", n.Canary, n.Findings)
 	}
