@@ -86,6 +86,10 @@ var clusters = map[string]cluster{
 		codes: "broken BackendPortMissing"},
 	"no such port": {ingresses: site("site", "nginx", "number: 81"), status: 503, codes: "broken BackendPortMissing",
 		migrate: ingress.Works},
+	"a redirect needs no backend": {status: 200, migrate: ingress.Works, // the client follows it
+		ingresses: site("site", "nginx", "number: 81", "permanent-redirect: 'http://ready/'")},
+	"a rewrite makes the path an expression": {status: 200, migrate: ingress.Works,
+		ingresses: strings.Replace(site("site", "nginx", eighty, "rewrite-target: /$1"), "path: /,", "path: '/(.*)',", 1)},
 	"an invalid ca.crt": {ingresses: closedSite, status: 503, codes: "broken Closed", unseen: "kubeconfig files",
 		migrate: ingress.Closed, blocks: "closed"},
 	"an unknown variable": {status: 503, codes: "broken Closed", unseen: "kubeconfig files", migrate: ingress.Closed,
@@ -147,7 +151,7 @@ func (c cluster) test(t *testing.T) {
 
 func (c cluster) testExplain(t *testing.T, w *world, manifests string) {
 	q := explain.Query{To: "ingress/site", From: "lan"}
-	check := func(view string, ask func(explain.Query) (explain.Result, error), all check.Report) {
+	agree := func(view string, ask func(explain.Query) (explain.Result, error), all check.Report) {
 		r, err := ask(q)
 		must(t, err)
 		var codes []string
@@ -168,15 +172,15 @@ func (c cluster) testExplain(t *testing.T, w *world, manifests string) {
 	outside, err := remote.Read(t.Context(), w.api, "default")
 	must(t, err)
 	outside.World.Resolve = func(string) ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr(nodeAddr)}, nil }
-	check("kubeconfig", outside.Explain, outside.Check("default"))
+	agree("kubeconfig", outside.Explain, outside.Check("default"))
 
 	own := explain.World{Snapshot: w.source.Current(), Names: outside.World.Names, Front: model.IngressService}
-	check("instance", func(q explain.Query) (explain.Result, error) { return trace.Explain(own, q) },
+	agree("instance", func(q explain.Query) (explain.Result, error) { return trace.Explain(own, q) },
 		check.Run(own, "default"))
 
 	files, err := remote.ReadFiles(t.Context(), []string{"-"}, strings.NewReader(manifests), "default")
 	must(t, err)
-	check("files", files.Explain, files.Check())
+	agree("files", files.Explain, files.Check())
 }
 
 func (c cluster) testMigrate(t *testing.T, w *world) {

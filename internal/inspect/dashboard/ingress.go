@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/inspect/explain/question"
 	"minato/internal/model"
 )
 
@@ -61,9 +62,9 @@ func ingressOf(i *model.Ingress, text string) (out Ingress, found bool) {
 }
 
 // example returns a URL for a host and a path of an Ingress. It uses HTTPS if the host has TLS, because plain HTTP
-// would usually end at a redirect. Of a regular expression, it takes the literal beginning.
+// would usually end at a redirect.
 func example(i *model.Ingress, host, path string) string {
-	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: path}
+	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: question.PathExample(i, path)}
 	if slices.ContainsFunc(i.TLS, func(t model.IngressTLS) bool {
 		return len(t.Hosts) == 0 || slices.Contains(t.Hosts, host)
 	}) {
@@ -71,9 +72,6 @@ func example(i *model.Ingress, host, path string) string {
 	}
 	if host == "" {
 		u.Host = "any.example"
-	}
-	if end := strings.IndexAny(path, `([{.*+?|$\`); i.Regex && end >= 0 {
-		u.Path = path[:end]
 	}
 	return u.String()
 }

@@ -68,6 +68,9 @@ func TestGatewaysInManifests(t *testing.T) {
 			[]string{"1 broken", "create a ReferenceGrant in namespace data"}},
 		{"a misspelled Service", edge + web + route("shop", "name: edge", "backendRefs: [{name: wep, port: 80}]"), all,
 			[]string{"1 broken", "did you mean Service web?"}},
+		{"an invalid listener beside a wider one", shop + gateway("edge", "vendor", "protocol: HTTPS, port: 443, "+
+			"tls: {certificateRefs: [{name: tls}]}}, {name: exact, "+strings.Replace(secure, "name: tls", "name: c, kind: Pod", 1)),
+			https, []string{"refused: listener exact of Gateway default/edge is invalid"}},
 		{"another vendor's filter", edge + extension, http, []string{"delivered: ", "the filter Auth a of HTTPRoute"}},
 		{"the same for minato", gateway("edge", "minato", plain) + extension, http, []string{"refused: ", "error 500"}},
 		{"a Secret of a Certificate", gateway("edge", "vendor", secure) + shop +

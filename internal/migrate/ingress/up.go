@@ -32,7 +32,10 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 				continue
 			}
 			classes, shares = append(classes, c.Class), shares || s.config.ShareHosts
-			flags, steps = append(flags, "--take-over-class="+c.Class), append(steps, s.upSteps(c, c.Class == shared)...)
+			steps = append(steps, s.upSteps(c, c.Class == shared)...)
+			if flag := "--take-over-class=" + c.Class; !slices.Contains(flags, flag) {
+				flags = append(flags, flag)
+			}
 			if s.config.ConfigMap != "" {
 				flags = append(flags, "--take-over-configmap="+c.Class+"="+s.config.ConfigMap)
 			}

@@ -108,7 +108,7 @@ func ListenersAt(g *model.Gateway, port uint16, p model.Protocol) []*model.Liste
 // ListenerFor returns the listener that gets the connections for a host, or else an invalid one that was meant to; nil
 // if there is none.
 func (a Gateways) ListenerFor(g *model.Gateway, port uint16, p model.Protocol, host string) *model.Listener {
-	if a.Own(g) && p == model.TCP {
+	if p == model.TCP {
 		if l := a.Routes("").GatewayPort(g.Ref.ObjectName, port).Listener(host); l != nil {
 			return l.Of
 		}

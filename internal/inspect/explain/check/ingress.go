@@ -26,9 +26,12 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 	if i.Default != nil {
 		check(*i.Default, "spec.defaultBackend.service")
 	}
+	redirects := i.Policy.Answer != nil && len(i.Policy.Answer.Location) > 0 // the API demands backends all the same
 	for r, rule := range i.Rules {
 		for p, path := range rule.Paths {
-			check(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
+			if !redirects {
+				check(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
+			}
 		}
 	}
 	if all := c.Routes("").Findings(i.Name); (!c.Foreign || !i.Adopted) && i.Served && all.Has(model.Closed) {

@@ -103,8 +103,7 @@ func examplePath(r *model.Route, rule int) string {
 	}
 	m, query := r.Rules[rule].Matches[0], url.Values{}
 	if m.Regexp != nil {
-		m.Path = strings.TrimPrefix(m.Path, "^")
-		m.Path = m.Path[:strings.IndexAny(m.Path+"$", `([{.*+?|$\`)]
+		m.Path = literalStart(m.Path)
 	}
 	for _, argument := range m.Query {
 		query.Set(argument.Name, argument.Value)

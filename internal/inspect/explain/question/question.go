@@ -119,10 +119,7 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 	}
 	if len(i.Rules) > 0 {
 		if u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1); len(i.Rules[0].Paths) > 0 {
-			u.Path = i.Rules[0].Paths[0].Path
-		}
-		if at := strings.IndexAny(u.Path, "([*$"); at >= 0 && i.Regex {
-			u.Path = strings.TrimSuffix(u.Path[:at], ".")
+			u.Path = PathExample(i, i.Rules[0].Paths[0].Path)
 		}
 	}
 	if len(i.Addrs) > 0 {
@@ -131,6 +128,23 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 	}
 	u.Host = cmp.Or(u.Host, "any.invalid")
 	return u.String(), nil
+}
+
+// PathExample returns the path of a request that a path of an Ingress is meant for.
+func PathExample(i *model.Ingress, path string) string {
+	if i.Regex || i.Policy.Rewrite != nil { // a rewrite-target turns paths into expressions too
+		return literalStart(path)
+	}
+	return path
+}
+
+// literalStart returns the beginning of a regular expression that matches itself.
+func literalStart(expression string) string {
+	expression = strings.TrimPrefix(expression, "^")
+	if end := strings.IndexAny(expression, `([{*+?|$\`); end >= 0 {
+		return strings.TrimSuffix(expression[:end], ".")
+	}
+	return expression
 }
 
 // Namespaces returns the namespaces that a question may be about, beside Query.Namespace. An account without rights for
