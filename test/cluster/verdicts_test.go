@@ -49,6 +49,8 @@ func TestVerdicts(t *testing.T) {
 	c.expectVerdict(t, "viewer", "typo:80", pod, "refused")
 	c.expectVerdict(t, "viewer", c.Nodes[0].Addr+":30080", "lan", "dropped")
 	c.Kubectl(t, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
+	// The servers stop answering before the API learns that their endpoints no longer serve.
+	c.Kubectl(t, "-n", "kube-system", "wait", "--for=delete", "pods", "-l", "k8s-app=kube-dns", "--timeout=3m")
 	c.expectVerdict(t, "admin", "web:80", pod, "no such name")
 	c.expectVerdict(t, "admin", "10.96.0.80:80", pod, "delivered")
 }
