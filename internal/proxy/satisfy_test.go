@@ -23,7 +23,7 @@ func annotated(t *testing.T, annotations map[string]string) model.RoutePolicy {
 	for name, value := range annotations {
 		all[annotation.Prefix+name] = value
 	}
-	s := annotation.Read("default", all)
+	s := annotation.ReadFor(nil, "default", all)
 	if len(s.Closed)+len(s.Findings) > 0 {
 		t.Fatalf("%q: closed %q, problems %q", annotations, s.Closed, s.Findings)
 	}
