@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"minato/internal/model"
@@ -136,8 +137,16 @@ func TestOnlyThisProxyAnswersForTheHostOfARequest(t *testing.T) {
 	all := serviceAt("auth", l.answer(labPod, 80, 401)) + serviceAt("web", l.answer(labOutside, 80, 200)) +
 		strings.Replace(ingressOf("login", "*.corp.test", "auth", 80), "path: /", "path: /oauth2", 1) +
 		ingressOf("shop", "*.corp.test", "web", 80, "auth-url: 'http://$host/oauth2/auth'")
+	var closing atomic.Bool
+	own := l.chain.Names.Own
+	l.chain.Names.Own = func(class string, port uint16) netip.AddrPort {
+		if closing.Load() {
+			return netip.AddrPort{}
+		}
+		return own(class, port)
+	}
 	begins(t, "while it listens", l.ask("client.corp.test", all), "401")
-	l.chain.Names.Own = func(string, uint16) netip.AddrPort { return netip.AddrPort{} }
+	closing.Store(true)
 	begins(t, "while it closes", l.ask("client.corp.test", all, serviceAt("new")), "500")
 }
 
