@@ -101,14 +101,7 @@ func (t *Table) serviceAddrs() []netip.Addr {
 	if r, ok := t.overrides[name]; ok {
 		return r.addrs(t.zone.under(name.Name, name.Namespace, "svc"))
 	}
-	return clusterIPs(t.base.Service(name))
-}
-
-func clusterIPs(s *model.Service) []netip.Addr {
-	if s == nil {
-		return nil
-	}
-	return s.ClusterIPs
+	return t.base.Service(name).ClusterAddrs()
 }
 
 // nameserver names the server of the zone: the DNS Service where it has addresses, else ns.dns below the domain.
@@ -205,7 +198,7 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 		}
 		t.change(e, c.name.Namespace, c.shown, c.wanted)
 		if c.name == t.zone.service {
-			t.nameserver(e, clusterIPs(c.new))
+			t.nameserver(e, c.new.ClusterAddrs())
 		}
 	}
 	for _, ns := range r.namespaces {

@@ -259,6 +259,14 @@ func (s *Service) AllBackends() func(yield func(*Backend) bool) {
 	}
 }
 
+// ClusterAddrs returns ClusterIPs. s may be nil.
+func (s *Service) ClusterAddrs() []netip.Addr {
+	if s == nil {
+		return nil
+	}
+	return s.ClusterIPs
+}
+
 // HasReadyBackend reports whether any backend of the Service is ready.
 func (s *Service) HasReadyBackend() bool {
 	for b := range s.AllBackends() {

@@ -102,7 +102,7 @@ func (u *up) followClusterIPs(ctx context.Context) error {
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}
 		for _, c := range model.Diff(seen, next).Services {
-			before, now := clusterIPs(seen.Service(c.Name)), clusterIPs(next.Service(c.Name))
+			before, now := seen.Service(c.Name).ClusterAddrs(), next.Service(c.Name).ClusterAddrs()
 			if !slices.Equal(before, now) {
 				removed = append(removed, before...)
 				for _, a := range now {
@@ -119,11 +119,4 @@ func (u *up) followClusterIPs(ctx context.Context) error {
 		case <-changed:
 		}
 	}
-}
-
-func clusterIPs(s *model.Service) []netip.Addr {
-	if s == nil {
-		return nil
-	}
-	return s.ClusterIPs
 }

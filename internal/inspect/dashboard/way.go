@@ -8,6 +8,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
+	"minato/internal/text/plural"
 )
 
 // The limits of one Step. The text of the Answer has the rest.
@@ -97,7 +98,7 @@ func (w *way) connection(r explain.Result, toProxy bool) {
 	if r.Node != "" {
 		w.add("entry node", entryStop(r))
 	} else if r.Addr.IsValid() && len(r.Backends) == 0 {
-		w.add("address", stop(Passes, written(r.Addr), model.Prefixed("Service ", r.Service)))
+		w.add("address", stop(Passes, explain.Written(r.Addr), model.Prefixed("Service ", r.Service)))
 	}
 	if r.Gateway != nil {
 		w.gateway(r)
@@ -214,7 +215,7 @@ func entryStop(r explain.Result) Stop {
 	if r.SeveralEntries() && !r.BGP.OnLAN {
 		service += "; the router may choose another node that advertises the address"
 	}
-	return stop(Passes, r.Node, written(r.Addr)+"/"+r.Protocol, service).on(r.Node)
+	return stop(Passes, r.Node, explain.Written(r.Addr)+"/"+r.Protocol, service).on(r.Node)
 }
 
 // proxyStops returns the Ingress proxies if the explanation does not reach them through a Service.
@@ -244,12 +245,12 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 
 func endpointStops(used []explain.Choice, unused []explain.LeftOut, proxies bool, pin *explain.Pin) (all []Stop) {
 	add := func(outcome Outcome, addr netip.AddrPort, pod, node, share, why string) {
-		s := stop(outcome, pod, written(addr)+share, why)
+		s := stop(outcome, pod, explain.Written(addr)+share, why)
 		switch {
 		case pod == "" && proxies && node != "":
 			s.Title = "Ingress proxy of " + node
 		case pod == "":
-			s = stop(outcome, written(addr), strings.Trim(share, " ()"), why)
+			s = stop(outcome, explain.Written(addr), strings.Trim(share, " ()"), why)
 		}
 		all = append(all, s.on(node))
 	}
@@ -270,22 +271,7 @@ func endpointStops(used []explain.Choice, unused []explain.LeftOut, proxies bool
 	return all
 }
 
-// written formats an address, without its port if that is 0.
-func written(a netip.AddrPort) string {
-	if a.Port() == 0 {
-		return a.Addr().String()
-	}
-	return a.String()
-}
-
 // join lists the first addresses of a name.
 func join(addrs []netip.Addr) string {
-	var texts []string
-	for _, a := range addrs[:min(len(addrs), maxStops)] {
-		texts = append(texts, a.String())
-	}
-	if len(addrs) > maxStops {
-		texts = append(texts, fmt.Sprintf("and %d more", len(addrs)-maxStops))
-	}
-	return strings.Join(texts, ", ")
+	return strings.Join(plural.Few(model.Strings(addrs), maxStops), ", ")
 }

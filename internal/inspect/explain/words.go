@@ -79,3 +79,11 @@ func Number(port string) uint16 {
 	n, _ := strconv.ParseUint(port, 10, 16)
 	return uint16(n)
 }
+
+// Written formats an address without its port if the port is 0, as for a headless Service without ports.
+func Written(a netip.AddrPort) string {
+	if a.Port() == 0 {
+		return a.Addr().String()
+	}
+	return a.String()
+}

@@ -3,7 +3,6 @@ package printer
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"minato/internal/inspect/explain"
@@ -68,7 +67,7 @@ func oneSlice(all []explain.Choice, left []explain.LeftOut) (name string) {
 }
 
 func choiceText(c explain.Choice) string {
-	s := fmt.Sprintf("%5.1f%%  %s%s", 100*c.Probability, written(c.Addr), place(c.Pod, c.Node))
+	s := fmt.Sprintf("%5.1f%%  %s%s", 100*c.Probability, explain.Written(c.Addr), place(c.Pod, c.Node))
 	switch {
 	case c.Verdict != explain.Delivered:
 		s += fmt.Sprintf(" (%s: %s)", c.Verdict, c.Beyond)
@@ -79,19 +78,11 @@ func choiceText(c explain.Choice) string {
 }
 
 func leftOutText(l explain.LeftOut, slice bool) string {
-	s := written(l.Addr) + place(l.Pod, l.Node)
+	s := explain.Written(l.Addr) + place(l.Pod, l.Node)
 	if slice && l.Slice != "" {
 		s += ", of EndpointSlice " + l.Slice
 	}
 	return s + ": " + l.Reason
-}
-
-// written formats an address without its port if the port is 0, as for a headless Service without ports.
-func written(a netip.AddrPort) string {
-	if a.Port() == 0 {
-		return a.Addr().String()
-	}
-	return a.String()
 }
 
 func place(pod, node string) string {

@@ -35,7 +35,6 @@ func (t entrance) fromOutside(s *model.Service) (bool, error) {
 	if !ok {
 		t.r.Service = s.Name.String()
 		t.r.Refuse("Service %s has no port %d/%s", s.Name, port, t.r.Protocol)
-		t.r.Advise("its ports are %s", explain.PortList(s))
 		advisePort(t.r, s, port)
 		return true, nil
 	}

@@ -46,36 +46,32 @@ func (u unserved) ofService(s *model.Service) bool {
 	a := u.r.Addr
 	switch {
 	case !s.Proxied:
-		u.r.Service = s.Name.String()
 		u.r.Drop("Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", s.Name)
 		u.r.Advise("remove the label, and minato serves it")
 	case slices.Contains(s.ClusterIPs, a.Addr()) && u.from.unrouted():
-		u.r.Service = s.Name.String()
 		u.entrance().endUnrouted("a ClusterIP")
 		adviseOutside(u.r, s)
 	case slices.Contains(s.ClusterIPs, a.Addr()):
-		u.r.Service = s.Name.String()
 		u.r.Refuse("Service %s has no port %d/%s", s.Name, a.Port(), u.r.Protocol)
 		if u.IPTables { // it has rules only for the ports, and other packets follow the default route
 			u.r.Verdict = explain.Dropped
 		}
-		u.r.Advise("its ports are %s", explain.PortList(s))
 		advisePort(u.r, s, a.Port())
 	case slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
 		return f.Kind == model.LoadBalancer && !f.Machine && f.Addr.Addr() == a.Addr()
 	}):
-		u.r.Service = s.Name.String()
 		u.r.Drop("Service %s has no port %d/%s at its load balancer address", s.Name, a.Port(), u.r.Protocol)
-		u.r.Advise("its ports are %s", explain.PortList(s))
 		advisePort(u.r, s, a.Port())
 	default:
 		return false
 	}
+	u.r.Service = s.Name.String()
 	return true
 }
 
-// advisePort recognizes two common mistakes: the wrong protocol, and the pods' port instead of the Service's port.
+// advisePort lists the ports, and recognizes two common mistakes: the wrong protocol, and the pods' port.
 func advisePort(r *explain.Result, s *model.Service, port uint16) {
+	r.Advise("its ports are %s", explain.PortList(s))
 	for _, p := range s.Ports {
 		if p.NodePort == port {
 			r.Advise("%d is its NodePort, which answers only at the addresses of nodes: here the port is %d", port, p.Port)
