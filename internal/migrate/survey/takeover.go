@@ -13,7 +13,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"minato/internal/model"
 	"minato/internal/source"
@@ -79,14 +78,7 @@ func (c *Controller) SelectedBy(s *corev1.Service) bool {
 // target returns the port of the pods to which clients of a Service's port get. It is 0 if there is none, and for the
 // ports of the webhook and of the metrics, which end with ingress-nginx.
 func (c *Controller) target(p corev1.ServicePort) int32 {
-	number := cmp.Or(p.TargetPort.IntVal, p.Port)
-	if p.TargetPort.Type == intstr.String {
-		i := slices.IndexFunc(c.container.Ports, func(o corev1.ContainerPort) bool { return o.Name == p.TargetPort.StrVal })
-		if i < 0 {
-			return 0
-		}
-		number = c.container.Ports[i].ContainerPort
-	}
+	number := installation.TargetPort(c.container, p)
 	if number == c.Flags.Port("validating-webhook", 0) || number == c.Flags.Port("healthz-port", 10254) {
 		return 0
 	}

@@ -112,12 +112,7 @@ func service(o *corev1.Service, container *corev1.Container) Service {
 	s.Addresses = slices.DeleteFunc(s.Addresses, func(a string) bool { return a == "" })
 	s.Addresses = slices.Compact(slices.Sorted(slices.Values(s.Addresses)))
 	for _, p := range o.Spec.Ports {
-		port := Port{p.Port, cmp.Or(p.TargetPort.IntVal, p.Port), p.Protocol == corev1.ProtocolUDP}
-		for _, own := range container.Ports {
-			if own.Name != "" && own.Name == p.TargetPort.StrVal {
-				port.Target = own.ContainerPort
-			}
-		}
+		port := Port{p.Port, cmp.Or(TargetPort(container, p), p.Port), p.Protocol == corev1.ProtocolUDP}
 		s.Ports = append(s.Ports, port)
 	}
 	return s
@@ -131,4 +126,17 @@ func isSetting(key, value string) bool {
 func notAnAddress(text string) bool {
 	_, err := netip.ParseAddr(text)
 	return err != nil
+}
+
+// TargetPort returns the port of a container to which a Service's port leads; 0 if it lacks the port with that name.
+func TargetPort(container *corev1.Container, p corev1.ServicePort) int32 {
+	if p.TargetPort.StrVal == "" {
+		return cmp.Or(p.TargetPort.IntVal, p.Port)
+	}
+	for _, own := range container.Ports {
+		if own.Name == p.TargetPort.StrVal {
+			return own.ContainerPort
+		}
+	}
+	return 0
 }
