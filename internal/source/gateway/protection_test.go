@@ -84,6 +84,8 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 			listeners},
 		"their canonical name": {docs(istio("selector: {matchLabels: {service.istio.io/canonical-name: edge-istio}}")),
 			listeners},
+		"a canonical name of its own": {docs(withMetadata(edge, "labels: {service.istio.io/canonical-name: web}"),
+			istio("selector: {matchLabels: {service.istio.io/canonical-name: web}}")), listeners},
 		"another canonical name": {docs(istio("selector: {matchLabels: {service.istio.io/canonical-name: web}}")), ""},
 		"other pods":             {docs(istio("selector: {matchLabels: {app: web}}")), ""},
 		"an audit":               {docs(istio("action: AUDIT")), ""},
