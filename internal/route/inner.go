@@ -70,9 +70,8 @@ func targetPort(port uint16) bool {
 func (p *Plan) Inner(at netip.AddrPort, own bool) bool {
 	a, port := at.Addr(), at.Port()
 	switch {
-	case statusPort(port) || p.inner.has(a, port):
-		return true
-	case p.inner.has(netip.Addr{}, port): // a node has more addresses than its Node object lists
+	case statusPort(port), p.inner.has(a, port),
+		p.inner.has(netip.Addr{}, port): // at any address, because a node has more than its Node object lists
 		return true
 	case port == 8080 || port == 8181: // the defaults of the plugins health and ready
 		return !p.nodes[a] && p.inner.has(a, model.DNSMetricsPort)

@@ -12,7 +12,7 @@ import (
 	"minato/internal/inspect/explain/trace"
 )
 
-// speakers are nodes of which only the BGP sessions are known.
+// speakers is an explain.Nodes that sees only the BGP sessions.
 type speakers struct {
 	explain.Unseen
 	sessions []explain.Session

@@ -15,7 +15,7 @@ import (
 	"minato/internal/model"
 )
 
-// kernel stands for nodes of which only the rules are known.
+// kernel is an explain.Nodes that sees only the rules.
 type kernel struct {
 	explain.Unseen
 	held func(node string, f explain.Frontend) explain.Held

@@ -128,7 +128,7 @@ func notAnAddress(text string) bool {
 	return err != nil
 }
 
-// TargetPort returns the port of a container to which a Service's port leads; 0 if it lacks the port with that name.
+// TargetPort returns the number of a Service's targetPort in a container; 0 if the container lacks that named port.
 func TargetPort(container *corev1.Container, p corev1.ServicePort) int32 {
 	if p.TargetPort.StrVal == "" {
 		return cmp.Or(p.TargetPort.IntVal, p.Port)

@@ -19,9 +19,8 @@ func (t kernel) compare(s *model.Service, f model.Frontend, n *model.Node, scope
 	client, nodePort := t.from.own(t.r.Addr.Addr().Is6()), f.Kind == model.NodePort
 	held, err := explain.Held{}, explain.ErrUnseen
 	if !t.from.indirect {
-		held, err = t.Nodes.Held(n.Name, explain.Frontend{Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol,
-			NodePort: nodePort},
-			client)
+		at := explain.Frontend{Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol, NodePort: nodePort}
+		held, err = t.Nodes.Held(n.Name, at, client)
 	}
 	if t.kernelAsked = !errors.Is(err, explain.ErrUnseen); t.kernelAsked && err != nil {
 		t.r.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
