@@ -1,6 +1,8 @@
 package source
 
 import (
+	"maps"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"minato/internal/model"
@@ -34,7 +36,21 @@ func DNSConfig(o *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
 	if o.Namespace != DNSConfigNamespace || o.Name != DNSConfigName && o.Name != DNSConfigCustomName {
 		return nil, false
 	}
-	return &DNSConfigMap{NameOf(o), o.Data}, true
+	return &DNSConfigMap{NameOf(o), Files(o)}, true
+}
+
+// Files returns the files that a volume with a ConfigMap has. kubectl puts a file that is not UTF-8 into binaryData,
+// even if only a comment is in another encoding. The caller must not change the result.
+func Files(o *corev1.ConfigMap) map[string]string {
+	if len(o.BinaryData) == 0 {
+		return o.Data
+	}
+	all := map[string]string{}
+	maps.Copy(all, o.Data)
+	for name, content := range o.BinaryData {
+		all[name] = string(content)
+	}
+	return all
 }
 
 // dnsConfig joins the ConfigMaps, which are nil if there are none. Without any file there is no configuration.

@@ -76,3 +76,13 @@ func TestTheConfigurationOfDNSComesFromTwoConfigMaps(t *testing.T) {
 		t.Error("a configuration is left when all ConfigMaps are gone")
 	}
 }
+
+func TestAFileThatIsNotUTF8CountsLikeAnyOther(t *testing.T) {
+	const latin1, shiftJIS = "# f\xfcr alle\n. {\n}", "# \x95\x5c\n"
+	o := configMap(DNSConfigNamespace, DNSConfigName, "NodeHosts", "192.0.2.1 n1")
+	o.BinaryData = map[string][]byte{"Corefile": []byte(latin1), "more.override": []byte(shiftJIS)}
+	main, _ := DNSConfig(o)
+	if c := dnsConfig(main, nil); c.Corefile != latin1 || c.Custom["more.override"] != shiftJIS || len(c.Custom) != 2 {
+		t.Errorf("got %+v", c)
+	}
+}

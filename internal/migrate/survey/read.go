@@ -220,7 +220,7 @@ func configMapsOf(pod *corev1.PodSpec) (names []string) {
 // Data returns the files of a ConfigMap, or none.
 func (m ConfigMaps) Data(namespace, name string) map[string]string {
 	if o := m[namespace+"/"+name]; o != nil {
-		return o.Data
+		return source.Files(o)
 	}
 	return nil
 }

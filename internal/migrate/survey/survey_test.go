@@ -150,9 +150,11 @@ func TestFindings(t *testing.T) {
 		"Windows": {want: "differs proxy other-nodes",
 			more: object("v1", "Node", "", "w", "status: {nodeInfo: {operatingSystem: windows, kernelVersion: 4.0.1}}")},
 
-		"a plugin":           {replace: []string{"loop", "etcd"}, want: "blocks dns corefile", words: "line 6"},
-		"a plugin's block":   {replace: []string{"loop", "etcd {\n    }"}, want: "blocks dns corefile", words: "its block"},
-		"a broken Corefile":  {replace: []string{"loop", "forward"}, want: "blocks dns corefile", words: "cannot use"},
+		"a plugin":          {replace: []string{"loop", "etcd"}, want: "blocks dns corefile", words: "line 6"},
+		"a plugin's block":  {replace: []string{"loop", "etcd {\n    }"}, want: "blocks dns corefile", words: "its block"},
+		"a broken Corefile": {replace: []string{"loop", "forward"}, want: "blocks dns corefile", words: "cannot use"},
+		"a Corefile in Latin-1": {replace: []string{"data:\n  Corefile: |", // ". {\n etcd # \xfc\n}"
+			"binaryData: {Corefile: LiB7CiBldGNkICMg/Ap9}\nunused:\n  text: |"}, want: "blocks dns corefile", words: "etcd"},
 		"pods verified":      {replace: []string{"insecure", "verified"}, want: "blocks dns corefile"},
 		"another domain":     {replace: []string{"cluster.local", "example.internal"}},
 		"another port":       {replace: []string{"targetPort: 53", "targetPort: 1053"}, want: "blocks dns service"},

@@ -47,7 +47,7 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 	all := client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
 	m, err := all.Get(ctx, name, metav1.GetOptions{})
 	if err == nil {
-		return m.Data, nil
+		return source.Files(m), nil
 	}
 	if !apierrors.IsForbidden(err) {
 		return nil, err
@@ -59,7 +59,7 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 	if len(list.Items) == 0 {
 		return nil, apierrors.NewNotFound(corev1.Resource("configmaps"), name)
 	}
-	return list.Items[0].Data, nil
+	return source.Files(&list.Items[0]), nil
 }
 
 // HasKubeProxyPod reports whether a node has a pod of kube-proxy, as far as the account may know.
