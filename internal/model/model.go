@@ -158,6 +158,8 @@ type Frontend struct {
 	// Machine says that a node, or the host of the nodes, uses this load balancer address itself. Ports that the
 	// Service does not have then belong to that machine.
 	Machine bool
+	// Foreign says that another program has given this load balancer address, and may use its other ports.
+	Foreign bool
 }
 
 // Backend is one address and port of one endpoint. An endpoint with two ports is two backends.
@@ -282,6 +284,7 @@ type Node struct {
 	Name     string
 	Netns    string       // mount point of its network namespace; empty: the host's. Known for this machine's nodes only
 	Addrs    []netip.Addr // node addresses, primary first
+	External []netip.Addr // its ExternalIPs beside Addrs; a router may translate them, so no link need have them
 	PodCIDRs []netip.Prefix
 	// NodePorts are the address ranges that answer NodePorts. If a family has no range, all its addresses answer
 	// (k8s.io/kubernetes/pkg/proxy/util/nodeport_addresses.go).

@@ -157,6 +157,7 @@ func (w *world) commitLoadBalancing(e *model.Edit, namespaces, nodes bool) {
 	}
 	w.custom.noteIgnored(l)
 	e.SetLoadBalancing(l)
+	w.followPools(e, l)
 }
 
 // replaced returns the pools for a time in which others take their place. Without them, a Service would lose its

@@ -19,13 +19,15 @@ func Node(o *corev1.Node) *model.Node {
 	n.Leaving = o.DeletionTimestamp != nil ||
 		slices.ContainsFunc(o.Spec.Taints, func(t corev1.Taint) bool { return t.Key == beingScaledDown })
 	for _, t := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
-		for _, a := range o.Status.Addresses {
-			if addr, ok := parseAddr(a.Address); ok && a.Type == t && !slices.Contains(n.Addrs, addr) {
-				n.Addrs = append(n.Addrs, addr)
-			}
-		}
+		into := &n.Addrs
 		if len(n.Addrs) > 0 {
-			break
+			into = &n.External
+		}
+		for _, a := range o.Status.Addresses {
+			addr, ok := parseAddr(a.Address)
+			if ok && a.Type == t && !slices.Contains(n.Addrs, addr) && !slices.Contains(n.External, addr) {
+				*into = append(*into, addr)
+			}
 		}
 	}
 	cidrs := o.Spec.PodCIDRs

@@ -13,7 +13,8 @@ type machines struct {
 	nodes    map[netip.Addr]int // how many nodes have the address
 	families map[bool]int       // the sum of these numbers, by Is6
 	policy   []netip.Addr
-	unknown  bool // see Batch.OneNode
+	unknown  bool                 // see Batch.OneNode
+	pools    *model.LoadBalancing // nil while they are not known
 
 	balancers map[netip.Addr][]*record // the Services with a load balancer address
 	guarded   map[claim]int            // the number of frontends at an address with a system port
@@ -36,7 +37,7 @@ func (w *world) countNode(n *model.Node, step int) {
 	if n == nil {
 		return
 	}
-	for _, a := range n.Addrs {
+	for _, a := range slices.Concat(n.Addrs, n.External) {
 		count(w.machines.nodes, a, step)
 		count(w.machines.families, a.Is6(), step)
 		w.touchBalancers(a)
@@ -137,19 +138,41 @@ func (m *machines) have(a netip.Addr) bool {
 	return m.unknown || m.nodes[a] > 0 || slices.Contains(m.policy, a)
 }
 
-// has reports whether a frontend has a load balancer address that is also a machine's own.
-func (m *machines) has(f model.Frontend) bool {
-	return f.Kind == model.LoadBalancer && m.have(f.Addr.Addr())
-}
-
-// mark sets Machine of such frontends.
-func (m *machines) mark(all []model.Frontend) []model.Frontend {
-	if !slices.ContainsFunc(all, m.has) {
+// mark sets Machine and Foreign of the frontends at the load balancer addresses of a Service.
+func (m *machines) mark(s *model.Service, all []model.Frontend) []model.Frontend {
+	marked := func(f model.Frontend) model.Frontend {
+		if f.Kind == model.LoadBalancer {
+			f.Machine, f.Foreign = m.have(f.Addr.Addr()), fromElsewhere(s) && m.pools.Pool(f.Addr.Addr()) == nil
+		}
+		return f
+	}
+	if !slices.ContainsFunc(all, func(f model.Frontend) bool { return marked(f) != f }) {
 		return all
 	}
 	all = slices.Clone(all)
 	for i := range all {
-		all[i].Machine = m.has(all[i])
+		all[i] = marked(all[i])
 	}
 	return all
+}
+
+// fromElsewhere reports whether neither minato nor MetalLB has given a Service its addresses. Those of kube-vip, for
+// example, are also those of the API.
+func fromElsewhere(s *model.Service) bool {
+	return s.LoadBalancer.Author != model.ByMinato && s.LoadBalancer.Author != model.ByMetalLB
+}
+
+// followPools marks the frontends anew whose addresses have come into a pool, or have left it.
+func (w *world) followPools(e *model.Edit, next *model.LoadBalancing) {
+	m, sameRanges := &w.machines, func(a, b model.Pool) bool { return slices.Equal(a.Ranges, b.Ranges) }
+	last := m.pools
+	if m.pools = next; last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
+		return
+	}
+	for at := range m.balancers {
+		if (last.Pool(at) == nil) != (next.Pool(at) == nil) {
+			w.touchBalancers(at)
+		}
+	}
+	w.commitServices(e, map[*record]struct{}{})
 }

@@ -83,7 +83,7 @@ func (w *world) commit(e *model.Edit) {
 func (w *world) commitNodes(e *model.Edit) (moved bool) {
 	for name, old := range w.Nodes.changes() {
 		n := w.Nodes.known[name]
-		if n == nil || old == nil || !slices.Equal(n.Addrs, old.Addrs) {
+		if n == nil || old == nil || !slices.Equal(n.Addrs, old.Addrs) || !slices.Equal(n.External, old.External) {
 			moved = true
 			w.countNode(old, -1)
 			w.countNode(n, +1)
@@ -175,7 +175,7 @@ func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
 	for r := range changed {
 		w.sharers.remove(r)
 		if r.object != nil {
-			e.SetService(w.withShares(r, r.service(w.machines.mark(w.claims.held(r)))))
+			e.SetService(w.withShares(r, r.service(w.machines.mark(&r.object.Service, w.claims.held(r)))))
 			continue
 		}
 		e.DeleteService(r.name)

@@ -86,8 +86,8 @@ type ServicePlan struct {
 	// ClusterIPs refuse connections to every port that is not a frontend.
 	ClusterIPs []netip.Addr
 	// LoadBalancers are addresses that answer pings. They drop packets to ports without a frontend: no interface has
-	// these addresses, so such packets would circulate between the router and the node. Addresses of machines are not
-	// included.
+	// these addresses, so such packets would circulate between the router and the node. Only addresses that are minato's
+	// alone are included.
 	LoadBalancers []netip.Addr
 	// Pass contains ClusterIPs that another program serves: this node's DNS server, or another proxy.
 	Pass []netip.Addr
@@ -146,7 +146,7 @@ func (b *builder) frontend(f model.Frontend) {
 	case model.ClusterIP:
 		b.plan.ClusterIPs = append(b.plan.ClusterIPs, f.Addr.Addr())
 	case model.LoadBalancer:
-		if f.Machine {
+		if f.Machine || f.Foreign {
 			return
 		}
 		b.plan.LoadBalancers = append(b.plan.LoadBalancers, f.Addr.Addr())
