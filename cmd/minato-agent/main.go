@@ -89,6 +89,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	given := givenFlags(fs)
 	cfg.ComponentsChosen, cfg.LocalhostChosen = given["components"], given["localhost-nodeports"]
+	if !cfg.LocalhostChosen && cfg.Proxy.Settings.NodePorts.NamesLoopback() {
+		cfg.Proxy.Localhost, cfg.LocalhostChosen = true, true
+	}
 	cfg.MetricsChosen = given["metrics-address"]
 	return runWorkload(ctx, fs, cfg)
 }

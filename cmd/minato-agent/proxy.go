@@ -23,13 +23,14 @@ func proxyFlags(fs *flag.FlagSet, s *model.ProxySettings) {
 		"`prefix` of the names of the pods' interfaces, for --detect-local-mode InterfaceNamePrefix")
 	var nodePorts []string // of all occurrences of the flag
 	fs.Func("nodeport-addresses", "`ranges` of this machine's addresses that serve NodePorts, with commas between them, "+
-		"or \"primary\" for the Node's first address of each IP family; default: all addresses",
+		"also \"primary\" for the Node's first address of each IP family, \"localhost\" and \"all\"; default: all addresses",
 		func(list string) (err error) {
 			nodePorts = append(nodePorts, elements(list)...)
 			s.NodePorts, err = model.ParseNodePortAddresses(nodePorts)
 			return err
 		})
 	fs.Var(optionalBool{&s.MasqueradeAll}, "masquerade-all", "masquerade all connections to ClusterIPs")
+	fs.Var(optionalBool{&s.RefuseExternalIPs}, "refuse-external-ips", "give spec.externalIPs of Services no effect")
 }
 
 // optionalBool is the value of a boolean flag for which "not given" differs from false.

@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 )
@@ -331,6 +332,7 @@ func (n *Node) NodePortRanges() (ranges []netip.Prefix) {
 	if !n.Proxy.NodePorts.Primary {
 		return n.Proxy.NodePorts.Ranges
 	}
+	ranges = slices.Clone(n.Proxy.NodePorts.Ranges)
 	for _, a := range []netip.Addr{n.Addr(false), n.Addr(true)} {
 		if a.IsValid() { // a Node without one answers at all addresses, as with kube-proxy
 			ranges = append(ranges, netip.PrefixFrom(a, a.BitLen()))

@@ -2,7 +2,6 @@ package model
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -20,6 +19,8 @@ type ProxySettings struct {
 	InterfacePrefix string            `json:"podInterfaceNamePrefix,omitempty"`
 	NodePorts       NodePortAddresses `json:"nodePortAddresses,omitzero"`
 	MasqueradeAll   *bool             `json:"masqueradeAll,omitempty"`
+	// RefuseExternalIPs is the opposite of the feature gate AllowServiceExternalIPs.
+	RefuseExternalIPs *bool `json:"refuseExternalIPs,omitempty"`
 }
 
 // LocalMode says how a node recognizes connections from pods.
@@ -45,26 +46,33 @@ func ParseLocalMode(s string) (LocalMode, error) {
 
 // NodePortAddresses says which of a machine's addresses answer NodePorts. In a family without a range, all do.
 type NodePortAddresses struct {
-	Primary bool           `json:"primary,omitempty"` // the ranges are the Node's first address of each family
+	Primary bool           `json:"primary,omitempty"` // the Node's first address of each family is a range too
 	Ranges  []netip.Prefix `json:"ranges,omitempty"`
 }
 
-// ParseNodePortAddresses reads the values of --nodeport-addresses: ranges, or the word "primary".
+// ParseNodePortAddresses reads the values of --nodeport-addresses: ranges, and the words primary, localhost and all.
 func ParseNodePortAddresses(values []string) (a NodePortAddresses, err error) {
-	if a.Primary = slices.Contains(values, "primary"); a.Primary {
-		if len(values) > 1 {
-			return NodePortAddresses{}, errors.New(`give either "primary" or ranges, not both`)
-		}
-		return a, nil
-	}
 	for _, v := range values {
-		p, err := netip.ParsePrefix(v)
-		if err != nil {
-			return NodePortAddresses{}, fmt.Errorf(`%q is neither "primary" nor a range such as 10.0.0.0/16`, v)
+		switch p, err := netip.ParsePrefix(v); {
+		case v == "primary":
+			a.Primary = true
+		case v == "localhost":
+			a.Ranges = append(a.Ranges, mustParseRanges("127.0.0.0/8", "::1/128")...)
+		case v == "all":
+			a.Ranges = append(a.Ranges, mustParseRanges("0.0.0.0/0", "::/0")...)
+		case err != nil:
+			return NodePortAddresses{},
+				fmt.Errorf(`%q is neither "primary", "localhost", "all" nor a range such as 10.0.0.0/16`, v)
+		default:
+			a.Ranges = append(a.Ranges, p.Masked())
 		}
-		a.Ranges = append(a.Ranges, p.Masked())
 	}
 	return a, nil
+}
+
+// NamesLoopback reports whether one of the ranges is that of the loopback. A range of all addresses does not count.
+func (a NodePortAddresses) NamesLoopback() bool {
+	return slices.ContainsFunc(a.Ranges, func(p netip.Prefix) bool { return p.Addr().IsLoopback() })
 }
 
 // Or returns the settings with the fields of defaults in the place of those that are not set.
@@ -79,6 +87,7 @@ func (s ProxySettings) Or(defaults ProxySettings) ProxySettings {
 	s.BridgeInterface = cmp.Or(s.BridgeInterface, defaults.BridgeInterface)
 	s.InterfacePrefix = cmp.Or(s.InterfacePrefix, defaults.InterfacePrefix)
 	s.MasqueradeAll = cmp.Or(s.MasqueradeAll, defaults.MasqueradeAll)
+	s.RefuseExternalIPs = cmp.Or(s.RefuseExternalIPs, defaults.RefuseExternalIPs)
 	return s
 }
 

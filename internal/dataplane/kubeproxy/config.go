@@ -57,8 +57,12 @@ func ParseConfig(text string) (Config, error) {
 	if !c.MetricsAddr.IsValid() && bytes.ContainsRune(f.values["bindAddress"], ':') {
 		c.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the family of bindAddress
 	}
-	localhost := take[*bool](f, "iptables.localhostNodePorts")
-	c.Localhost = mode == "iptables" && (localhost == nil || *localhost)
+	on := func(key string) bool { value := take[*bool](f, key); return value == nil || *value }
+	inIPTables, inNFTables := on("iptables.localhostNodePorts"), on("featureGates.KubeProxyNFTablesLocalhostNodePorts")
+	c.Localhost = mode == "iptables" && inIPTables || mode == "nftables" && inNFTables && c.Proxy.NodePorts.NamesLoopback()
+	if !on("featureGates.AllowServiceExternalIPs") {
+		c.Proxy.RefuseExternalIPs = new(true)
+	}
 	for _, key := range slices.Sorted(maps.Keys(f.values)) {
 		if value := string(f.values[key]); hasEffect(mode, key, strings.Trim(value, `"`)) {
 			f.ignored = append(f.ignored, key+": "+value)

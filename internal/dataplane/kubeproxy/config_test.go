@@ -42,6 +42,13 @@ func TestSettingsAreFollowedOrReported(t *testing.T) {
 			`"masqueradeAll":true`, "ipvs.scheduler"},
 		"detectLocalMode: BridgeInterface\ndetectLocal: {bridgeInterface: cni0}": {
 			`"podBridgeInterface":"cni0"`},
+		"mode: nftables\nnodePortAddresses: [localhost]": {`{"ranges":["127.0.0.0/8","::1/128"]}`, "localhost=true",
+			"ignored=[]"},
+		"mode: nftables\nnodePortAddresses: [primary, localhost]": {`{"primary":true,"ranges":["127.0.0.0/8",`},
+		"mode: nftables\nnodePortAddresses: [all]":                {`{"ranges":["0.0.0.0/0","::/0"]}`, "localhost=false"},
+		"featureGates: {AllowServiceExternalIPs: false}":          {`"refuseExternalIPs":true`, "ignored=[]"},
+		"featureGates: {AllowServiceExternalIPs: true}":           {`"ClusterCIDR"}`, "ignored=[]"},
+
 		"detectLocalMode: BridgeInterface":                {`"ClusterCIDR"`, "needs pod-bridge-interface"},
 		"nodePortAddresses: [10.0.0.0/8]":                 {`"ranges":["10.0.0.0/8"]`},
 		"nodePortAddresses: 10.0.0.0/8":                   {`"primary":true`, "wrong type"},
@@ -69,5 +76,29 @@ func TestSettingsAreFollowedOrReported(t *testing.T) {
 		if _, err := ParseConfig(text); err == nil {
 			t.Errorf("%q is accepted", text)
 		}
+	}
+}
+
+func TestTheArgumentsOfK3sAreFollowedOrReported(t *testing.T) {
+	for args, wants := range map[string][]string{
+		`["agent","--kube-proxy-arg","nodeport-addresses=10.0.0.0/8,primary"]`: {`"primary":true,"ranges":["10.0.0.0/8"]`,
+			`"NodeCIDR"`, `"MaxPerCore":0`, "localhost=true", "ignored=[]"},
+		`["server","--cluster-cidr","10.42.0.0/16","--kube-proxy-arg=--masquerade-all"]`: {`["10.42.0.0/16"]`,
+			`"masqueradeAll":true`, "ignored=[]"},
+		`["--kube-proxy-arg","conntrack-min=1","--kube-proxy-arg","metrics-bind-address=0.0.0.0"]`: {`"Min":1,`,
+			"metrics=0.0.0.0"},
+		`["--kube-proxy-arg","feature-gates=AllowServiceExternalIPs=false,Later=true"]`: {`"refuseExternalIPs":true`,
+			"featureGates.Later: true"},
+		`["--kube-proxy-arg","--later=soon"]`: {"later: "},
+	} {
+		c, err := ParseConfig(ConfigOfNodeArgs(NodeArgs(map[string]string{"k3s.io/node-args": args})))
+		for _, want := range wants {
+			if got := summary(c); err != nil || !strings.Contains(got, want) {
+				t.Errorf("%s\nlacks %s: %s, %v", args, want, got, err)
+			}
+		}
+	}
+	if got := ConfigOfNodeArgs([]string{"server", "--cluster-cidr", "10.42.0.0/16"}); got != "" {
+		t.Errorf("without kube-proxy-arg, the configuration is %s", got)
 	}
 }

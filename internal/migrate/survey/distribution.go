@@ -1,13 +1,13 @@
 package survey
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"minato/internal/dataplane/kubeproxy"
 	"minato/internal/migrate/kubeadm"
 	"minato/internal/sys/version"
 )
@@ -75,11 +75,8 @@ func (c *Cluster) BuiltInKubeProxy() bool {
 	return false
 }
 
-// disablesKubeProxy reads the annotation in which k3s publishes its flags, also those of config.yaml.
 func disablesKubeProxy(n corev1.Node) bool {
-	var args []string
-	_ = json.Unmarshal([]byte(n.Annotations["k3s.io/node-args"]), &args) // without it, the default holds
-	value, found := Flag(&corev1.Container{Args: args}, "disable-kube-proxy")
+	value, found := kubeproxy.Flags(kubeproxy.NodeArgs(n.Annotations))["disable-kube-proxy"]
 	return found && value != "false"
 }
 

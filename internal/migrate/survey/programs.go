@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
+
+	"minato/internal/dataplane/kubeproxy"
 )
 
 // Names and labels by which the programs are known.
@@ -57,20 +59,12 @@ func containerOf(pod *corev1.PodSpec, program string) *corev1.Container {
 
 // Flag returns the last value of a flag of a container, also inside a shell command. It is "true" if there is none.
 func Flag(c *corev1.Container, name string) (value string, found bool) {
-	words := strings.Fields(strings.Join(slices.Concat(c.Command, c.Args), " "))
-	for i, word := range words {
-		key, v, joined := strings.Cut(strings.Trim(word, `"'`), "=")
-		if key != "--"+name && key != "-"+name {
-			continue
-		}
-		if !joined {
-			if v = "true"; i+1 < len(words) && !strings.HasPrefix(words[i+1], "-") {
-				v = words[i+1]
-			}
-		}
-		value, found = strings.Trim(v, `"'`), true
-	}
+	value, found = flagsOf(c)[name]
 	return value, found
+}
+
+func flagsOf(c *corev1.Container) map[string]string {
+	return kubeproxy.Flags(strings.Fields(strings.Join(slices.Concat(c.Command, c.Args), " ")))
 }
 
 // running returns the DaemonSets for Linux that have a program.

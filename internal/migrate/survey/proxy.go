@@ -2,7 +2,6 @@ package survey
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -17,6 +16,7 @@ import (
 
 	"minato/internal/dataplane/kubeproxy"
 	"minato/internal/model"
+	"minato/internal/source/kube"
 	"minato/internal/text/plural"
 )
 
@@ -35,24 +35,6 @@ func parseProxySettings(text string) (s proxySettings, err error) {
 	return s, err
 }
 
-// configFromFlags writes the command line of a kube-proxy as a configuration file.
-func configFromFlags(c *corev1.Container) string {
-	flag := func(name string) string {
-		value, _ := Flag(c, name)
-		return value
-	}
-	nodePorts, _ := json.Marshal(strings.Fields(strings.ReplaceAll(flag("nodeport-addresses"), ",", " ")))
-	masquerade := flag("masquerade-all") == "true"
-	return fmt.Sprintf(`{kind: KubeProxyConfiguration, mode: %q, clusterCIDR: %q, nodePortAddresses: %s,
-		healthzBindAddress: %q, metricsBindAddress: %q, ipvs: {scheduler: %q},
-		detectLocalMode: %q, detectLocal: {bridgeInterface: %q, interfaceNamePrefix: %q},
-		nftables: {masqueradeAll: %t}, iptables: {masqueradeAll: %t, localhostNodePorts: %t}}`,
-		flag("proxy-mode"), flag("cluster-cidr"), nodePorts,
-		flag("healthz-bind-address"), flag("metrics-bind-address"), flag("ipvs-scheduler"),
-		flag("detect-local-mode"), flag("pod-bridge-interface"), flag("pod-interface-name-prefix"),
-		masquerade, masquerade, flag("iptables-localhost-nodeports") != "false")
-}
-
 // forAgent returns the settings that are not the agent's defaults, as lines of its configuration.
 func forAgent(s model.ProxySettings) (all []string) {
 	add := func(key, value string, set bool) {
@@ -67,9 +49,10 @@ func forAgent(s model.ProxySettings) (all []string) {
 	add("detect-local-mode", string(s.DetectLocal), s.DetectLocal != model.LocalByClusterCIDR)
 	add("pod-bridge-interface", s.BridgeInterface, true)
 	add("pod-interface-name-prefix", s.InterfacePrefix, true)
-	add("nodeport-addresses", list(s.NodePorts.Ranges), true)
-	add("nodeport-addresses", "primary", s.NodePorts.Primary)
+	add("nodeport-addresses", list(s.NodePorts.Ranges), !s.NodePorts.Primary)
+	add("nodeport-addresses", strings.TrimSuffix("primary,"+list(s.NodePorts.Ranges), ","), s.NodePorts.Primary)
 	add("masquerade-all", "true", ptr.Deref(s.MasqueradeAll, false))
+	add("refuse-external-ips", "true", ptr.Deref(s.RefuseExternalIPs, false))
 	return all
 }
 
@@ -83,7 +66,7 @@ func checkKubeProxy(c *checker) {
 			c.program(Proxy, "kube-proxy", "DaemonSet "+nameOf(d), "stopped")
 			continue
 		}
-		mode := checkProxySettings(c, d.Namespace, &d.Spec.Template.Spec)
+		mode := checkProxyPod(c, d.Namespace, &d.Spec.Template.Spec)
 		c.program(Proxy, "kube-proxy", "DaemonSet "+nameOf(d), readiness(d)+", mode "+mode)
 		switch {
 		case reconciled(d) && distribution == Kubeadm:
@@ -100,10 +83,11 @@ func checkKubeProxy(c *checker) {
 	}
 	switch {
 	case len(static) > 0:
-		mode := checkProxySettings(c, System, &static[0].Spec)
+		mode := checkProxyPod(c, System, &static[0].Spec)
 		c.program(Proxy, "kube-proxy", "", plural.Of(len(static), "static pod")+", mode "+mode)
 		c.add(Blocks, Proxy, "no-daemonset", "kube-proxy runs as static pods, which the API cannot stop", manual)
 	case c.BuiltInKubeProxy():
+		checkNodeArgs(c)
 		c.program(Proxy, "kube-proxy", "", "built into "+string(distribution))
 		c.add(Blocks, Proxy, "no-daemonset", "kube-proxy is a part of "+string(distribution)+
 			", which the API cannot stop", manual)
@@ -124,25 +108,47 @@ func daemonSetState(d *appsv1.DaemonSet) string {
 	return readiness(d)
 }
 
-// checkProxySettings reports the settings of a kube-proxy, and returns its mode.
-func checkProxySettings(c *checker, namespace string, pod *corev1.PodSpec) string {
+// checkProxyPod reports the settings of a kube-proxy in a pod, and returns its mode.
+func checkProxyPod(c *checker, namespace string, pod *corev1.PodSpec) string {
 	container := containerOf(pod, "kube-proxy")
 	configMap, text := c.ConfigMaps.configFile(namespace, pod, container)
 	file, found := Flag(container, "config")
-	if !found { // with a file, kube-proxy ignores its flags
-		text = configFromFlags(container)
+	switch {
+	case !found: // with a file, kube-proxy ignores its flags
+		return checkProxySettings(c, kubeproxy.ConfigOfFlags(flagsOf(container)), "")
+	case configMap == "":
+		return uncheckedProxy(c, errors.New(file+" is in no ConfigMap"))
+	case namespace == System && slices.Contains(kube.KubeProxyConfigMaps(), configMap):
+		return checkProxySettings(c, text, "ConfigMap "+configMap)
 	}
+	return checkProxySettings(c, text, "")
+}
+
+func uncheckedProxy(c *checker, err error) (mode string) {
+	c.add(Differs, Proxy, "settings", "kube-proxy's settings were not checked: "+err.Error(),
+		"compare them with the settings in docs/kube-proxy.md")
+	return "unknown"
+}
+
+// checkNodeArgs reports the settings of the kube-proxy of k3s, once for all nodes that have the same.
+func checkNodeArgs(c *checker) {
+	seen := map[string]bool{"": true}
+	for _, n := range c.Nodes {
+		if text := kubeproxy.ConfigOfNodeArgs(kubeproxy.NodeArgs(n.Annotations)); !seen[text] {
+			seen[text] = true
+			checkProxySettings(c, text, "kube-proxy-arg of node "+n.Name)
+		}
+	}
+}
+
+// checkProxySettings reports the settings in a configuration of kube-proxy, and returns its mode. origin says where the
+// agents read it too; it is empty if they do not.
+func checkProxySettings(c *checker, text, origin string) string {
 	s, err := parseProxySettings(text)
-	if found && configMap == "" {
-		err = errors.New(file + " is in no ConfigMap")
-	}
 	if err != nil {
-		c.add(Differs, Proxy, "settings", "kube-proxy's settings were not checked: "+err.Error(),
-			"compare them with the settings in docs/kube-proxy.md")
-		return "unknown"
+		return uncheckedProxy(c, err)
 	}
-	// The agents read only these ConfigMaps.
-	followed := namespace == System && (configMap == "kube-proxy" || configMap == "kube-proxy-config")
+	followed := origin != ""
 	reported := append(checkProxyAddresses(c, s, followed), "ipvs.scheduler")
 	if ignored := slices.DeleteFunc(s.config.Ignored, func(setting string) bool {
 		key, _, _ := strings.Cut(setting, ":")
@@ -152,7 +158,7 @@ func checkProxySettings(c *checker, namespace string, pod *corev1.PodSpec) strin
 			strings.Join(ignored, "; "), "")
 	}
 	if shared := strings.Join(forAgent(s.config.Proxy), "; "); shared != "" && followed {
-		c.add(Note, Proxy, "settings", "the agents take these settings from ConfigMap "+configMap+": "+shared, "")
+		c.add(Note, Proxy, "settings", "the agents take these settings from "+origin+": "+shared, "")
 	} else if shared != "" {
 		c.add(Differs, Proxy, "settings", "the agents do not read these settings of kube-proxy: "+shared,
 			"put them below agent.config in the chart's values")

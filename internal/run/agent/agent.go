@@ -146,6 +146,9 @@ func (a *agent) start() (err error) {
 		return err
 	}
 	a.inherit()
+	if s := a.Proxy.Settings; s != nil && s.RefuseExternalIPs != nil {
+		a.builder.Update(func(b *source.Batch) { b.Policy.RefuseExternalIPs = *s.RefuseExternalIPs })
+	}
 	a.Run("source", func(ctx context.Context) error {
 		if err := a.confirmInheritance(ctx); err != nil {
 			return err

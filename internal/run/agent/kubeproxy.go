@@ -60,10 +60,16 @@ func (a *agent) inherit() {
 	}
 }
 
-// askKubeProxy returns the configuration in kube-proxy's ConfigMap. If that is gone or unusable, the known one stays.
+// askKubeProxy returns the configuration in kube-proxy's ConfigMap, or else in the Node's annotation of k3s. If that is
+// gone or unusable, the known one stays.
 func (a *agent) askKubeProxy(ctx context.Context) inheritance {
 	kept := inheritance{a.inherited.text, true}
 	text, err := kube.KubeProxyConfig(ctx, a.api.Client)
+	if text == "" && err == nil {
+		var annotations map[string]string
+		annotations, err = kube.NodeAnnotations(ctx, a.api.Client, a.NodeName)
+		text = kubeproxy.ConfigOfNodeArgs(kubeproxy.NodeArgs(annotations))
+	}
 	switch {
 	case errors.Is(err, kube.ErrUnreadable):
 		a.Log.Warn("the flags get no new defaults from kube-proxy", "error", err)

@@ -20,10 +20,25 @@ import (
 // ErrUnreadable marks an answer of the API that asking again would not change.
 var ErrUnreadable = errors.New("kube-proxy's configuration cannot be read")
 
+// KubeProxyConfigMaps lists the ConfigMaps of kube-system in which KubeProxyConfig looks.
+func KubeProxyConfigMaps() []string { return []string{"kube-proxy", "kube-proxy-config"} }
+
+// NodeAnnotations returns those of a Node; none if it does not exist, or the account may not list it.
+func NodeAnnotations(ctx context.Context, client kubernetes.Interface, name string) (map[string]string, error) {
+	list, err := client.CoreV1().Nodes().List(AsOptional(ctx), narrowed(metav1.ListOptions{}, source.Query{Name: name}))
+	switch {
+	case apierrors.IsForbidden(err), err == nil && len(list.Items) == 0:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return list.Items[0].Annotations, nil
+}
+
 // KubeProxyConfig returns the configuration file in kube-proxy's ConfigMap. It is empty if there is no such ConfigMap.
 // Where that has only a kubeconfig, as on EKS, the file is in a second one.
 func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, error) {
-	for i, name := range []string{"kube-proxy", "kube-proxy-config"} {
+	for i, name := range KubeProxyConfigMaps() {
 		files, err := systemConfigMap(AsOptional(ctx), client, name)
 		switch {
 		case apierrors.IsNotFound(err) && i == 0:

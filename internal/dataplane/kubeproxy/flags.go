@@ -1,0 +1,125 @@
+package kubeproxy
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// keysOfFlags has the key in a configuration file for each flag. Other flags keep their names, so that ParseConfig
+// lists them as ignored.
+var keysOfFlags = map[string]string{
+	"proxy-mode": "mode", "cluster-cidr": "clusterCIDR", "nodeport-addresses": "nodePortAddresses",
+	"bind-address": "bindAddress", "healthz-bind-address": "healthzBindAddress",
+	"metrics-bind-address": "metricsBindAddress", "oom-score-adj": "oomScoreAdj",
+	"detect-local-mode": "detectLocalMode", "pod-bridge-interface": "detectLocal.bridgeInterface",
+	"pod-interface-name-prefix": "detectLocal.interfaceNamePrefix", "ipvs-scheduler": "ipvs.scheduler",
+	"iptables-localhost-nodeports": "iptables.localhostNodePorts", "iptables-sync-period": "iptables.syncPeriod",
+	"iptables-min-sync-period": "iptables.minSyncPeriod", "conntrack-max-per-core": "conntrack.maxPerCore",
+	"conntrack-min": "conntrack.min", "conntrack-tcp-be-liberal": "conntrack.tcpBeLiberal",
+	"conntrack-tcp-timeout-established": "conntrack.tcpEstablishedTimeout",
+	"conntrack-tcp-timeout-close-wait":  "conntrack.tcpCloseWaitTimeout", "conntrack-udp-timeout": "conntrack.udpTimeout",
+	"conntrack-udp-timeout-stream": "conntrack.udpStreamTimeout",
+}
+
+// ownFlags only say how kube-proxy reaches the API and writes its log.
+var ownFlags = []string{"kubeconfig", "master", "hostname-override", "v", "logtostderr", "alsologtostderr", "log-file"}
+
+// Flags returns the last value of each flag in a command line. That of a flag without a value is "true".
+func Flags(words []string) map[string]string {
+	all := map[string]string{}
+	for i, word := range words {
+		name, value, joined := strings.Cut(strings.Trim(word, `"'`), "=")
+		if !joined {
+			if value = "true"; i+1 < len(words) && !strings.HasPrefix(words[i+1], "-") {
+				value = words[i+1]
+			}
+		}
+		if strings.HasPrefix(name, "-") {
+			all[strings.TrimLeft(name, "-")] = strings.Trim(value, `"'`)
+		}
+	}
+	return all
+}
+
+// ConfigOfFlags writes the flags of a kube-proxy as a configuration file.
+func ConfigOfFlags(flags map[string]string) string {
+	sections := map[string]map[string]json.RawMessage{"": {"kind": json.RawMessage(`"KubeProxyConfiguration"`)}}
+	set := func(key string, value json.RawMessage) {
+		dot := strings.IndexByte(key, '.')
+		section := key[:max(dot, 0)]
+		if sections[section] == nil {
+			sections[section] = map[string]json.RawMessage{}
+		}
+		sections[section][key[dot+1:]] = value
+	}
+	for name, value := range flags {
+		list := strings.Fields(strings.ReplaceAll(value, ",", " "))
+		switch {
+		case name == "" || slices.Contains(ownFlags, name):
+		case name == "nodeport-addresses":
+			set(keysOfFlags[name], encode(list))
+		case name == "masquerade-all":
+			set("iptables.masqueradeAll", scalar(value))
+			set("nftables.masqueradeAll", scalar(value))
+		case name == "feature-gates":
+			for _, gate := range list {
+				gate, on, _ := strings.Cut(gate, "=")
+				set("featureGates."+gate, scalar(on))
+			}
+		default:
+			set(cmp.Or(keysOfFlags[name], name), scalar(value))
+		}
+	}
+	for name, section := range sections {
+		if name != "" {
+			sections[""][name] = encode(section)
+		}
+	}
+	return string(encode(sections[""]))
+}
+
+// scalar is a text, unless it is a boolean. ParseConfig reads numbers from texts too.
+func scalar(value string) json.RawMessage {
+	if on, err := strconv.ParseBool(value); err == nil && len(value) > 1 {
+		return encode(on)
+	}
+	return encode(value)
+}
+
+func encode[T bool | string | []string | map[string]json.RawMessage](value T) json.RawMessage {
+	text, _ := json.Marshal(value) // these types can always be encoded
+	return text
+}
+
+// NodeArgs returns the command line of k3s or RKE2, which they publish in an annotation of their Node, together with the
+// settings of config.yaml. It is empty on other nodes.
+func NodeArgs(annotations map[string]string) (words []string) {
+	_ = json.Unmarshal([]byte(cmp.Or(annotations["k3s.io/node-args"], annotations["rke2.io/node-args"])), &words)
+	return words
+}
+
+// ConfigOfNodeArgs returns the configuration of the kube-proxy that k3s or RKE2 starts on a node. It is empty unless
+// kube-proxy-arg changes something.
+func ConfigOfNodeArgs(words []string) string {
+	var given []string
+	for i, word := range words {
+		if arg, joined := strings.CutPrefix(word, "--kube-proxy-arg="); joined {
+			given = append(given, "--"+strings.TrimLeft(arg, "-"))
+		} else if i > 0 && words[i-1] == "--kube-proxy-arg" {
+			given = append(given, "--"+strings.TrimLeft(word, "-"))
+		}
+	}
+	if len(given) == 0 {
+		return ""
+	}
+	// These are their defaults. Only servers publish the range of all pods.
+	pods := "--detect-local-mode=NodeCIDR"
+	if ranges := cmp.Or(Flags(given)["cluster-cidr"], Flags(words)["cluster-cidr"]); ranges != "" {
+		pods = "--cluster-cidr=" + ranges
+	}
+	return ConfigOfFlags(Flags(append([]string{pods, "--conntrack-max-per-core=0",
+		"--conntrack-tcp-timeout-established=0s", "--conntrack-tcp-timeout-close-wait=0s"}, given...)))
+}
