@@ -35,7 +35,7 @@ const (
 	Ignore
 	// Report is like Ignore, but the snapshots name the missing right.
 	Report
-	// Doubt is Report for objects that protect something. It asks again before it believes the refusal.
+	// Doubt is Report for objects that protect something, unless the API lacks their kind.
 	Doubt
 	// Substitute goes on with a stand-in, which closes whatever the objects may protect.
 	Substitute

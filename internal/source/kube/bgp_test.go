@@ -99,3 +99,21 @@ func withPassword() *fake.Clientset {
 		ObjectMeta: metav1.ObjectMeta{Namespace: source.PoolConfigNamespace, Name: "md5"},
 		Data:       map[string][]byte{"password": []byte("x")}})
 }
+
+func TestOneRefusalAtTheStartDoesNotCountAsNoPeers(t *testing.T) {
+	client := metalLBClient()
+	peer := custom("BGPPeer", "router", map[string]any{"myASN": int64(1), "peerASN": int64(2), "peerAddress": "192.0.2.1"})
+	peer.SetAPIVersion("metallb.io/v1beta2")
+	if err := client.Tracker().Add(peer); err != nil {
+		t.Fatal(err)
+	}
+	var refused atomic.Bool
+	client.PrependReactor("list", "bgppeers", func(a clienttesting.Action) (bool, runtime.Object, error) {
+		return !refused.Swap(true), nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", errors.New("starting"))
+	})
+	b := watchQuickly(t, withPassword(), client, time.Second, Kinds{LoadBalancing: true})
+	eventually(t, b, "the configuration", func(s *model.Snapshot) bool { return s.LoadBalancing != nil })
+	if l := b.Current().LoadBalancing; len(l.Peers) != 1 {
+		t.Errorf("the first configuration is %+v", l)
+	}
+}

@@ -40,7 +40,8 @@ func (w *watcher) listerFor(s *store) lister {
 		l = &optional{client: Custom(w.client), kind: in.In(in.Versions[0]), versions: in.Versions, query: in.Query,
 			recheck: w.recheck}
 	}
-	p := &permitted{lister: l, resource: in.Resource, recheck: w.recheck}
+	// An API server that has just started refuses everything for a moment. That must withdraw and open no route.
+	p := &permitted{lister: l, resource: in.Resource, recheck: w.recheck, doubts: 3}
 	if in.Query.Namespace != "" {
 		p.resource += " in " + in.Query.Namespace
 	}
@@ -51,8 +52,8 @@ func (w *watcher) listerFor(s *store) lister {
 		return refusable{l, s.substitute}
 	case source.Report:
 		p.report = s.report
-	case source.Doubt: // a refusal for a moment must open no route
-		p.report, p.doubts = s.report, 3
+	case source.Doubt:
+		p.report = s.report
 		p.absent = func() bool {
 			versions, err := NewReader(w.client).served(in.Kind)
 			return len(versions) == 0 && err == nil
