@@ -9,14 +9,10 @@ import (
 
 // holdBack keeps Services from addresses that are still in the status of their last users. They get them in the round
 // after those are written, so that no failed write leaves an address with two Services.
-func holdBack(decisions []ipam.Decision) {
-	leaving := map[netip.Addr]bool{}
-	for _, d := range decisions {
-		for _, a := range d.Had {
-			if !slices.Contains(d.Addrs, a) {
-				leaving[a] = true
-			}
-		}
+// leaving has the addresses that earlier rounds are still removing; holdBack adds to it.
+func holdBack(decisions []ipam.Decision, leaving map[netip.Addr]bool) {
+	for i := range decisions {
+		addLeaving(leaving, &decisions[i])
 	}
 	for i := range decisions {
 		d := &decisions[i]

@@ -3,7 +3,8 @@
 //
 // One process of the cluster runs a Writer. It writes with a field manager of its own, by which snapshots tell its
 // addresses from those of other programs. It sends the resource version that it has read, so a change in between makes
-// it decide again. A failed write is tried again with back-off, while other Services go on.
+// it decide again. A failed write is tried again with back-off, and a slow one is left running, while other
+// Services go on.
 //
 // It decides nothing about addresses, and announces none.
 package statuswriter
@@ -23,6 +24,7 @@ import (
 	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
 	"minato/internal/statuswriter/events"
+	"minato/internal/sys/wake"
 )
 
 // Component is the name under which a Writer reports; it belongs to no node.
@@ -57,6 +59,7 @@ type Writer struct {
 	unfinished ipam.Names
 	// written has the writes of this process that are in no snapshot yet.
 	written map[model.ServiceName]written
+	pending pendingWrites
 	backoff map[model.ServiceName]backoff
 	edited  map[model.ServiceName]bool        // see ipam.Follower; until the status has followed the edit
 	pools   map[model.ConfigObject]poolStatus // as last written
@@ -83,7 +86,8 @@ func New(cfg Config) *Writer {
 	return &Writer{
 		cfg: cfg, limit: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
 		written: map[model.ServiceName]written{}, backoff: map[model.ServiceName]backoff{},
-		edited: map[model.ServiceName]bool{},
+		edited:  map[model.ServiceName]bool{},
+		pending: pendingWrites{all: map[model.ServiceName]*pendingWrite{}, ended: wake.New()},
 		problems: cfg.newRecorder(func(o model.ConfigObject, p events.Problem) {
 			if o.Kind != "Service" {
 				cfg.logConfig(o, p.Reason, p.Text)
@@ -95,8 +99,13 @@ func New(cfg Config) *Writer {
 // Run writes until ctx ends, and then returns nil.
 func (w *Writer) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
-	return w.cfg.Follow(ctx, nil, func(s *model.Snapshot, due bool) time.Duration {
-		if w.concerned(s) || due {
+	defer w.pending.running.Wait() // the next leader must not begin before they have ended
+	return w.cfg.Follow(ctx, w.pending.ended, func(s *model.Snapshot, due bool) time.Duration {
+		finished := w.pending.finished()
+		for _, write := range finished {
+			w.conclude(write)
+		}
+		if w.concerned(s) || due || len(finished) > 0 {
 			return w.round(ctx, s)
 		}
 		if w.settled { // the decisions also hold for this revision
@@ -131,7 +140,7 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 		return 0
 	}
 	w.yielded = nil
-	holdBack(plan.Decisions)
+	holdBack(plan.Decisions, w.pending.leaving())
 	now := time.Now()
 	var due []*ipam.Decision
 	w.unfinished = ipam.Names{}
@@ -143,7 +152,7 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 		}
 		if b, failed := w.backoff[d.Service]; failed && b.until.After(now) {
 			again = earlier(again, b.until.Sub(now))
-		} else {
+		} else if w.pending.all[d.Service] == nil {
 			due = append(due, d)
 		}
 	}
@@ -160,14 +169,13 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 	}
 	problems := w.cfg.addressProblems(s.LoadBalancing, plan.Decisions)
 	for _, d := range due {
-		if err := w.carryOut(ctx, s, d); err != nil {
-			if ctx.Err() != nil {
-				return 0
-			}
-			again = earlier(again, w.failed(d.Service, err))
-			continue
+		finished := w.carryOut(ctx, s, d)
+		if ctx.Err() != nil {
+			return 0
 		}
-		if delete(w.backoff, d.Service); problems[events.Service(d.Service)] == nil {
+		if b, failed := w.backoff[d.Service]; failed && w.pending.all[d.Service] == nil {
+			again = earlier(again, b.delay)
+		} else if finished && problems[events.Service(d.Service)] == nil {
 			delete(w.unfinished, d.Service)
 		}
 	}
@@ -179,9 +187,11 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 	again = earlier(again, w.tellConfig(s.LoadBalancing, plan.Warnings))
 	again = earlier(again, w.writePools(ctx, s.LoadBalancing, plan))
 	err := w.failure(s, plan)
-	w.settled = err == nil
+	w.settled = err == nil && len(w.pending.all) == 0
 	w.cfg.Board.Note("", Component, unmet(plan))
-	w.cfg.Board.Report("", Component, s.Revision, err)
+	if w.settled || err != nil {
+		w.cfg.Board.Report("", Component, s.Revision, err)
+	}
 	return again
 }
 
@@ -208,21 +218,45 @@ func (w *Writer) claimed(ctx context.Context, decisions []*ipam.Decision) (bool,
 	return len(claimed) > 0, err
 }
 
-func (w *Writer) carryOut(ctx context.Context, s *model.Snapshot, d *ipam.Decision) error {
+// carryOut writes a decision if it differs from the status. It reports false if the write is still under way.
+func (w *Writer) carryOut(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (finished bool) {
 	if !d.Changed() {
-		return nil
+		delete(w.backoff, d.Service)
+		return true
 	}
-	// Conflicts are normal with a new Service, because other controllers write to it too.
-	return retry.RetryOnConflict(retry.DefaultRetry, func() error { return w.write(ctx, s, d) })
+	if w.limit.Wait(ctx) != nil {
+		return false
+	}
+	write := w.pending.start(ctx, *d, func(d *ipam.Decision) (done bool, err error) {
+		// Conflicts are normal with a new Service, because other controllers write to it too.
+		err = retry.RetryOnConflict(retry.DefaultRetry, func() (err error) {
+			done, err = w.write(ctx, s, d)
+			return err
+		})
+		return done, err
+	})
+	if write != nil && ctx.Err() == nil {
+		w.conclude(write)
+	}
+	return write != nil
 }
 
-func (w *Writer) failed(n model.ServiceName, err error) time.Duration {
+// conclude records how a write has ended.
+func (w *Writer) conclude(write *pendingWrite) {
+	n := write.Service
+	if write.done {
+		w.written[n] = written{write.Addrs, time.Now()}
+	}
+	if write.err == nil {
+		delete(w.backoff, n)
+		return
+	}
 	b := w.backoff[n]
-	b.err, b.delay = err, min(max(2*b.delay, w.cfg.RetryMin), w.cfg.RetryMax)
+	b.err, b.delay = write.err, min(max(2*b.delay, w.cfg.RetryMin), w.cfg.RetryMax)
 	b.until = time.Now().Add(b.delay)
 	w.backoff[n] = b
-	w.cfg.Log.Warn("the addresses of a Service were not written; trying again", "service", n, "in", b.delay, "error", err)
-	return b.delay
+	w.cfg.Log.Warn("the addresses of a Service were not written; trying again", "service", n, "in", b.delay,
+		"error", write.err)
 }
 
 // forget drops the records of Services that are gone, and of writes that the snapshot has.
@@ -242,6 +276,9 @@ func (w *Writer) given() ipam.Given {
 	g := ipam.Given{}
 	for n, last := range w.written {
 		g[n] = last.addrs
+	}
+	for n, write := range w.pending.all {
+		g[n] = write.Addrs
 	}
 	return g
 }

@@ -18,7 +18,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/fake"
+	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	clienttesting "k8s.io/client-go/testing"
 
 	"minato/internal/apply/status"
@@ -74,6 +77,37 @@ type cluster struct {
 	events  *recorder
 	writes  atomic.Int32 // of status, also those that failed
 	claimed func(context.Context, []netip.Addr) ([]netip.Addr, error)
+	webhook func(service string) // is called before an address is written; may be nil
+}
+
+// admitted is a client that calls a webhook. A reactor would keep all other requests waiting too.
+type admitted struct {
+	kubernetes.Interface
+	webhook func(string)
+}
+
+type admittedCore struct {
+	typedcorev1.CoreV1Interface
+	webhook func(string)
+}
+
+type admittedServices struct {
+	typedcorev1.ServiceInterface
+	webhook func(string)
+}
+
+func (a admitted) CoreV1() typedcorev1.CoreV1Interface {
+	return admittedCore{a.Interface.CoreV1(), a.webhook}
+}
+
+func (a admittedCore) Services(namespace string) typedcorev1.ServiceInterface {
+	return admittedServices{a.CoreV1Interface.Services(namespace), a.webhook}
+}
+
+func (a admittedServices) ApplyStatus(ctx context.Context, s *applycorev1.ServiceApplyConfiguration,
+	o metav1.ApplyOptions) (*corev1.Service, error) {
+	a.webhook(*s.Name)
+	return a.ServiceInterface.ApplyStatus(ctx, s, o)
 }
 
 // start runs a Writer over an API that holds the objects, with the pool 192.0.2.200-192.0.2.202 as the default.
@@ -96,8 +130,12 @@ func start(t *testing.T, prepare func(*cluster), objects ...runtime.Object) *clu
 			}}},
 		}
 	})
+	var client kubernetes.Interface = c.Clientset
+	if c.webhook != nil {
+		client = admitted{client, c.webhook}
+	}
 	w := statuswriter.New(statuswriter.Config{
-		API: statuswriter.API{Client: c.Clientset, Source: c.builder, Board: c.board, Events: c.events,
+		API: statuswriter.API{Client: client, Source: c.builder, Board: c.board, Events: c.events,
 			Log: slog.New(slog.NewTextHandler(t.Output(), nil))},
 		RetryMin: time.Millisecond, Claimed: c.claimed,
 	})

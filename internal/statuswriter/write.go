@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -21,39 +20,35 @@ import (
 // FieldManager owns the addresses that a Writer gave.
 const FieldManager = source.AddressManager
 
-// write writes a decision into the status of a Service. The decision was made for the version in s; when the API has a
-// newer one, the next snapshot brings a new decision.
-func (w *Writer) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision) error {
-	if err := w.limit.Wait(ctx); err != nil {
-		return err
-	}
+// write writes a decision into the status of a Service, and reports whether the status has its addresses now. The
+// decision was made for the version in s; when the API has a newer one, the next snapshot brings a new decision. It
+// may run beside a round, so it changes no field of the Writer.
+func (w *Writer) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (done bool, err error) {
 	api, err := w.cfg.Client.CoreV1().Services(d.Service.Namespace).Get(ctx, d.Service.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return fmt.Errorf("read Service %s: %w", d.Service, err)
+		return false, fmt.Errorf("read Service %s: %w", d.Service, err)
 	}
 	newest := &source.Service(api).Service
 	switch {
 	case slices.Equal(newest.LoadBalancerAddrs, d.Addrs):
-		w.wrote(d) // the snapshot is older than our last write
-		return nil
+		return true, nil // the snapshot is older than our last write
 	case !newest.Created.Equal(s.Service(d.Service).Created), !slices.Equal(newest.LoadBalancerAddrs, d.Had):
-		return nil
+		return false, nil
 	case s.LoadBalancing.Foreign(newest):
-		return nil
+		return false, nil
 	}
 	err = w.setStatus(ctx, api, d.Addrs)
 	if apierrors.IsNotFound(err) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return fmt.Errorf("write the status of Service %s: %w", d.Service, err)
+		return false, fmt.Errorf("write the status of Service %s: %w", d.Service, err)
 	}
-	w.wrote(d)
 	w.tellGiven(api, d)
-	return nil
+	return true, nil
 }
 
 // setStatus replaces the addresses of a Service, unless the API has a newer version of it.
@@ -72,8 +67,6 @@ func (w *Writer) setStatus(ctx context.Context, api *corev1.Service, addrs []net
 	_, err = services.ApplyStatus(ctx, patch, metav1.ApplyOptions{FieldManager: FieldManager, Force: true})
 	return err
 }
-
-func (w *Writer) wrote(d *ipam.Decision) { w.written[d.Service] = written{d.Addrs, time.Now()} }
 
 func (w *Writer) tellGiven(api *corev1.Service, d *ipam.Decision) {
 	if d.Dropped != "" {
