@@ -53,7 +53,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 	f.StringSliceVar(&m.Classes, "class", nil, "move only these classes of Ingresses (default: all that are taken over)")
 	f.StringVar(&m.Node, "node", "", "move this node first (default: a worker)")
 	f.StringVar(&m.Image, "image", "", "image of minato-agent for the temporary pods (default: the installed one)")
-	f.BoolVar(&m.Force, "force", false, "move although the report has findings that block")
+	f.BoolVar(&m.Force, "force", false, "move although the report has findings that block, or probes fail beforehand")
 	f.BoolVar(&m.skipVerify, "skip-verify", false, "move without probes")
 	f.Var(OneValue(&m.Timeout, "5m", func(text string) (time.Duration, error) {
 		if d, err := time.ParseDuration(text); err == nil && d > 0 {

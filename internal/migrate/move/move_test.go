@@ -353,3 +353,17 @@ func TestRefusalsChangeNothing(t *testing.T) {
 		})
 	}
 }
+
+func TestASwitchStopsIfProbesFailBeforeIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.components = []survey.Component{survey.Proxy}
+		w.set(func() { w.broken = "coredns" })
+		before, cfg := w.state(), w.config(Switch)
+		wantError(t, Run(background, cfg), "1 of 4 probes fail already")
+		same(t, w, before, w.state())
+		if cfg.Force = true; Run(background, cfg) != nil || w.state()["serving"] == before["serving"] {
+			t.Errorf("--force has not switched:\n%s", &w.log)
+		}
+	})
+}

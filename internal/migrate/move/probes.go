@@ -94,14 +94,14 @@ func (m *mover) record(ctx context.Context, e *entry) error {
 	nodes, err := m.probeNodes(e.Nodes)
 	if err == nil && (e.Before == nil || !slices.Equal(nodes, e.Nodes)) {
 		e.Nodes = nodes
-		e.Before, err = m.baseline(ctx, nodes)
+		e.Before, err = m.baseline(ctx, nodes, !e.FromServed)
 	}
 	return err
 }
 
 // baseline returns the results before a move, or nil if the move is not verified. A revert goes on without them,
-// because the cluster may be too broken for the probes.
-func (m *mover) baseline(ctx context.Context, nodes []string) (*verify.Report, error) {
+// because the cluster may be too broken for the probes. So does a switch that repairs, after failed ones.
+func (m *mover) baseline(ctx context.Context, nodes []string, repairs bool) (*verify.Report, error) {
 	if m.StartProbes == nil {
 		return nil, nil
 	}
@@ -110,9 +110,19 @@ func (m *mover) baseline(ctx context.Context, nodes []string) (*verify.Report, e
 	if err == nil {
 		r, err = p.Probe(ctx)
 	}
+	if err == nil && !r.OK() && m.Direction == Switch { // pods that have just started may be the cause
+		m.say("%s failed before the change; probing again", plural.Of(len(r.With(verify.Failed)), "probe"))
+		r, err = p.Probe(ctx)
+	}
 	passed, failed := r.With(verify.Passed), r.With(verify.Failed)
-	if err == nil && len(passed) == 0 {
+	switch {
+	case err != nil:
+	case len(passed) == 0:
 		err = errors.New("no probe passes; `minato verify` shows why")
+	case len(failed) > 0 && m.Direction == Switch && !m.Force && !repairs:
+		err = fmt.Errorf("%d of %d probes fail already, so they could not show what the switch breaks; the first is %s\n"+
+			"`minato verify` lists them; repair the cause, or switch with --force", len(failed), len(failed)+len(passed),
+			failed[0])
 	}
 	switch {
 	case err != nil && m.Direction == Revert && ctx.Err() == nil:
