@@ -15,6 +15,8 @@ type BGPPeer struct {
 	Nodes   Selectors // that have a session with it
 	Session BGPSession
 	BFD     *BFDProfile // nil: no BFD
+	// OneFamily is spec.disableMP. It only says what an old MetalLB sends to this peer.
+	OneFamily bool `json:"-"`
 }
 
 // BGPSession has the settings of a peer that cannot change while a session lasts.

@@ -68,6 +68,7 @@ func TestTheFieldsOfAPeer(t *testing.T) {
 		peer:                                      "192.0.2.1 port=179 as=2 local-as=1 hold=1m30s keepalive=30s\n",
 		peer + "holdTime: 10.9s":                  "hold=10s keepalive=3s",
 		peer + "holdTime: 0s":                     "hold=0s keepalive=0s",
+		peer + "holdTime: 0m":                     "NotServed: the hold time is 0s",
 		peer + "keepaliveTime: 2s":                "hold=6s keepalive=2s",
 		peer + "holdTime: 9s, keepaliveTime: 0s":  "hold=9s keepalive=3s",
 		peer + "holdTime: 9s, keepaliveTime: 1ms": "hold=9s keepalive=1s",
@@ -261,5 +262,17 @@ func TestAPeerThatCannotBeReadIsSetAsideAndKeepsItsSession(t *testing.T) {
 	})
 	if s := b.Current(); len(s.SetAside) != 1 || len(s.LoadBalancing.Peers) != 1 || len(s.LoadBalancing.Notes) != 1 {
 		t.Errorf("got %v and %+v", s.SetAside, s.LoadBalancing)
+	}
+}
+
+func TestThePasswordInASecretEndsBeforeItsNewline(t *testing.T) {
+	for _, text := range []string{"sesame ", "sesame \n", "sesame \r\n"} {
+		b := withBGP(t, "BGPPeer", peer+"passwordSecret: {name: md5}")
+		secret, _ := source.BGPSecretOf(&corev1.Secret{Data: map[string][]byte{"password": []byte(text)},
+			ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "md5"}})
+		b.Update(func(b *source.Batch) { b.BGPSecrets.Replace([]source.BGPSecret{secret}) })
+		if got := string(b.Current().LoadBalancing.Peers[0].Session.Password); got != "sesame " {
+			t.Errorf("%q gives the password %q", text, got)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -114,6 +115,7 @@ type BGPSecret struct {
 // BGPSecretOf converts a Secret; ok is false if it has another type. It is pure.
 func BGPSecretOf(o *corev1.Secret) (s BGPSecret, ok bool) {
 	password, found := o.Data[corev1.BasicAuthPasswordKey]
+	password = bytes.TrimRight(password, "\r\n") // from `echo` or an editor; FRR drops it too
 	password = password[:min(len(password), maxBGPPassword+1)]
 	return BGPSecret{NameOf(o), model.Password(password), found}, o.Type == corev1.SecretTypeBasicAuth
 }

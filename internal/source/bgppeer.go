@@ -56,7 +56,7 @@ type peerConfig struct {
 
 func (o *BGPObject) setPeer(spec *peerSpec) error {
 	o.peer = peerConfig{secret: spec.PasswordSecret.Name, profile: spec.BFDProfile,
-		BGPPeer: model.BGPPeer{Name: o.name().Name, Object: o.object, Session: model.BGPSession{
+		BGPPeer: model.BGPPeer{Name: o.name().Name, Object: o.object, OneFamily: spec.DisableMP, Session: model.BGPSession{
 			Port: cmp.Or(spec.Port, bgpPort), Interface: spec.Interface, VRF: spec.VRF, Password: spec.Password,
 			MultiHop: spec.MultiHop, GracefulRestart: spec.Graceful, DualStack: spec.DualStack}}}
 	if spec.DisableMP {
@@ -148,6 +148,9 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 		return fmt.Errorf("spec.keepaliveTime is %s; it must not be longer than spec.holdTime, %s", keepalive, hold)
 	case spec.Connect != "" && (connect < time.Second || connect > maxBGPTimer || connect%time.Second != 0):
 		return fmt.Errorf("spec.connectTime is %s; it must be a whole number of seconds from 1s to 65535s", connect)
+	case whole == 0:
+		o.notef("the hold time is 0s, so only BFD can notice that this peer or a node has failed; MetalLB up to v0.14.8 " +
+			"read this value as 90s, so set spec.holdTime to that or remove it")
 	case whole > maxBGPTimer:
 		o.notef("the hold time is shortened to 65535s, which is the longest that BGP allows")
 	}
