@@ -96,3 +96,17 @@ func TestAPassiveSessionWaitsForItsPeer(t *testing.T) {
 		t.Errorf("it transmits before the peer: %t, and after it: %t", before, m.transmits())
 	}
 }
+
+func TestAPacketMayBePaddedButNotCutOff(t *testing.T) {
+	sent := fromPeer(up)
+	b, err := sent.MarshalBinary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	padded := append(b, make([]byte, 100)...)
+	for n := range len(padded) + 1 {
+		if got, valid := parse(padded[:n]); valid != (n >= len(b)) || valid && got != sent {
+			t.Errorf("with %d bytes: %+v, valid: %t", n, got, valid)
+		}
+	}
+}

@@ -174,15 +174,14 @@ func Control(device string, ipv6 bool, more func(fd int) error) func(_, _ string
 
 // receive passes packets to their sessions until the socket is closed.
 func (p *Ports) receive(l *listener) {
-	const authenticated, multipoint = 0x04, 0x01
 	var buf, control [128]byte
 	for {
 		n, controlLength, _, from, err := l.conn.ReadMsgUDPAddrPort(buf[:], control[:])
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		var h packet.BFDHeader
-		if err != nil || h.UnmarshalBinary(buf[:n]) != nil || buf[1]&(authenticated|multipoint) != 0 {
+		h, valid := parse(buf[:n])
+		if err != nil || !valid {
 			continue
 		}
 		p.mu.Lock()
@@ -196,6 +195,16 @@ func (p *Ports) receive(l *listener) {
 		default:
 		}
 	}
+}
+
+// parse reads a control packet. Bytes after its length are padding (RFC 5880, 6.8.6, and RFC 9764).
+func parse(b []byte) (h packet.BFDHeader, valid bool) {
+	const flags, length, authenticated, multipoint = 1, 3, 0x04, 0x01
+	if len(b) <= length || int(b[length]) > len(b) {
+		return h, false
+	}
+	err := h.UnmarshalBinary(b[:b[length]])
+	return h, err == nil && b[flags]&(authenticated|multipoint) == 0
 }
 
 // ttlOf reads the only control message that the socket has asked for.
