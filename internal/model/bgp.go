@@ -19,7 +19,7 @@ type BGPPeer struct {
 	OneFamily bool `json:"-"`
 }
 
-// BGPSession has the settings of a peer that cannot change while a session lasts.
+// BGPSession has the settings of a session with a peer.
 type BGPSession struct {
 	Addr      netip.Addr // invalid if Interface is set
 	Port      uint16
@@ -45,6 +45,12 @@ type Password string
 
 // Format hides the password.
 func (Password) Format(f fmt.State, _ rune) { fmt.Fprint(f, "(hidden)") }
+
+// Negotiated returns the settings that cannot change while a session lasts. The peer does not know the others.
+func (s BGPSession) Negotiated() BGPSession {
+	s.Keepalive, s.ConnectRetry = 0, 0
+	return s
+}
 
 // Internal reports whether the session is iBGP.
 func (s *BGPSession) Internal() bool { return s.PeerASN == s.LocalASN }

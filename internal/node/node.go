@@ -89,10 +89,11 @@ type Proxy struct {
 
 // LoadBalancer configures the announcements on the LAN, in the IP families of the node's addresses, and by BGP.
 type LoadBalancer struct {
-	Alone       bool                        // there are no other nodes, so addresses never move
-	WarnOutside bool                        // record Events about addresses in the network of no link
-	Outlived    bool                        // the node goes on forwarding after this process has ended
-	IsNode      func(net.HardwareAddr) bool // see lan.Config
+	Alone       bool                                // there are no other nodes, so addresses never move
+	WarnOutside bool                                // record Events about addresses in the network of no link
+	Outlived    bool                                // the node goes on forwarding after this process has ended
+	IsNode      func(net.HardwareAddr) bool         // see lan.Config
+	AwaitTurn   func(context.Context) (done func()) // see bgp.Config
 	// SessionChanged records an Event about a BGP session. It must not block, and may be nil.
 	SessionChanged func(peer model.ConfigObject, s status.Session)
 }
@@ -281,7 +282,7 @@ func (n *Node) openBGP() {
 	cfg := n.cfg
 	n.bgp = bgp.New(bgp.Config{Node: cfg.Node.Name, Netns: n.netns, Addrs: cfg.Node.Addrs, Log: cfg.Log,
 		Alone: cfg.Sockets.Alone(), Replaced: cfg.Sockets.Handed, Outlived: cfg.LoadBalancer.Outlived,
-		Changed: cfg.LoadBalancer.SessionChanged})
+		Changed: cfg.LoadBalancer.SessionChanged, AwaitTurn: cfg.LoadBalancer.AwaitTurn})
 	cfg.Board.WatchSessions(cfg.Node.Name, n.bgp.Sessions)
 	n.serve("BGP", n.bgp.Run)
 }

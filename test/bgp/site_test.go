@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package bgp_test checks what BIRD and FRR learn from the BGP speaker, in their own tables. The speaker runs in the
+// Package bgp_test checks what routers learn from the BGP speaker, in their own tables. The speaker runs in the
 // test's process, and gets snapshots that the test has written; test/agent has the way from the API.
 package bgp_test
 
@@ -55,10 +55,12 @@ type site struct {
 	speaker *bgp.Speaker
 }
 
-// forEachRouter runs a test with each program, at the same time.
-func forEachRouter(t *testing.T, test func(*site, router.Kind)) {
+// forEachRouter runs a test with BIRD and FRR, at the same time.
+func forEachRouter(t *testing.T, test func(*site, router.Kind)) { forRouters(t, router.Kinds, test) }
+
+func forRouters(t *testing.T, kinds []router.Kind, test func(*site, router.Kind)) {
 	t.Parallel()
-	for _, kind := range router.Kinds {
+	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
 			test(newSite(t), kind)

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package router runs BIRD or FRR, as Debian builds them, in a network namespace of a test, and reads their tables.
-// Both accept every route, put equal ones into the kernel together (ECMP), and honour GRACEFUL_SHUTDOWN.
+// Package router runs a routing program, as Debian builds it, in a network namespace of a test, and reads its tables.
+// All accept every route. BIRD and FRR put equal ones into the kernel together (ECMP), and honour GRACEFUL_SHUTDOWN.
 package router
 
 import (
@@ -26,10 +26,13 @@ type Kind string
 const (
 	BIRD Kind = "BIRD"
 	FRR  Kind = "FRR"
+	// These have only a part of Config: the AS numbers, and the addresses of the neighbors.
+	OpenBGPD Kind = "OpenBGPD"
+	GoBGP    Kind = "GoBGP"
 )
 
-// Kinds lists all programs.
-var Kinds = []Kind{BIRD, FRR}
+// Kinds lists the programs that have all of Config, and AllKinds the others too.
+var Kinds, AllKinds = []Kind{BIRD, FRR}, []Kind{BIRD, FRR, OpenBGPD, GoBGP}
 
 // Config describes a router.
 type Config struct {
@@ -112,11 +115,7 @@ func (r *Router) write(name, content string) string {
 // Restart starts a router that was stopped.
 func (r *Router) Restart() {
 	r.t.Helper()
-	if r.kind == BIRD {
-		r.startBIRD()
-	} else {
-		r.startFRR()
-	}
+	map[Kind]func(){BIRD: r.startBIRD, FRR: r.startFRR, OpenBGPD: r.startOpenBGPD, GoBGP: r.startGoBGP}[r.kind]()
 }
 
 // daemon starts a program, and waits until ready returns nil.
@@ -159,7 +158,7 @@ func (r *Router) Log() string {
 	return string(log)
 }
 
-// Ask runs a command of the program; for FRR, in bgpd, or in bfdd if it is about BFD.
+// Ask runs a command of BIRD or FRR; for FRR, in bgpd, or in bfdd if it is about BFD.
 func (r *Router) Ask(command string) (string, error) {
 	switch {
 	case r.kind == BIRD:
@@ -172,11 +171,8 @@ func (r *Router) Ask(command string) (string, error) {
 
 // Routes returns what the router has learned by BGP, sorted.
 func (r *Router) Routes() (all []Route, err error) {
-	if r.kind == BIRD {
-		all, err = r.birdRoutes()
-	} else {
-		all, err = r.frrRoutes()
-	}
+	all, err = map[Kind]func() ([]Route, error){BIRD: r.birdRoutes, FRR: r.frrRoutes, OpenBGPD: r.openBGPDRoutes,
+		GoBGP: r.goBGPRoutes}[r.kind]()
 	slices.SortFunc(all, func(a, b Route) int { return strings.Compare(a.Prefix+" "+a.NextHop, b.Prefix+" "+b.NextHop) })
 	return all, err
 }

@@ -51,6 +51,26 @@ rules:
 ---
 {{ include "minato.agentBinding" (dict "root" . "role" "minato-loadbalancer") }}
 ---
+# With it, the agents reset their BGP sessions one after the other when a BGPPeer has changed.
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata:
+  name: minato-bgp
+  namespace: {{ .Release.Namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: minato-bgp
+  namespace: {{ .Release.Namespace }}
+rules:
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [minato-bgp]
+  verbs: [get, update]
+---
+{{ include "minato.agentBinding" (dict "root" . "role" "minato-bgp" "namespace" .Release.Namespace) }}
+---
 # These rights are only for the namespace of the pools. If it has no RoleBinding of this name, run:
 #   kubectl -n {{ $pools }} create rolebinding minato-pool-namespace --clusterrole=minato-pool-namespace \
 #     --serviceaccount={{ .Release.Namespace }}:minato-agent

@@ -17,6 +17,8 @@ type Session struct {
 	Reason string `json:"reason,omitempty"`
 	Routes int    `json:"routes"`        // that the peer has been sent
 	BFD    string `json:"bfd,omitempty"` // "up" or "down"; empty without a BFD profile
+	// Notification is the last NOTIFICATION of the peer, in words. It stays when the session comes up again.
+	Notification string `json:"lastNotification,omitempty"`
 }
 
 // FamilyNotEnabled is a part of a Reason. No speaker could send this peer the routes of that IP family.

@@ -221,7 +221,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		c.Proxy = &a.Proxy
 	}
 	if a.Components.LoadBalancer {
-		c.LoadBalancer = &node.LoadBalancer{WarnOutside: true, Outlived: true, SessionChanged: a.warnings.RecordSession}
+		c.LoadBalancer = &node.LoadBalancer{WarnOutside: true, Outlived: true, SessionChanged: a.warnings.RecordSession,
+			AwaitTurn: a.awaitTurn}
 	}
 	if a.Components.Ingress {
 		c.Ingress = &node.Ingress{Settings: a.Ingress, Shared: true, FrontPorts: statuswriter.FrontPorts, Grace: drainTime,

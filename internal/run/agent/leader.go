@@ -37,6 +37,21 @@ func (a *agent) candidates() (n int) {
 	return n
 }
 
+// awaitTurn lets the agents reset their BGP sessions one after the other.
+func (a *agent) awaitTurn(ctx context.Context) (done func()) {
+	nodes := 0
+	for range a.builder.Current().Nodes() {
+		nodes++
+	}
+	done, err := leader.Election{Client: a.api.Client, Name: a.NodeName, Candidates: func() int { return max(nodes, 1) },
+		Lease: model.ObjectName{Namespace: a.AgentNamespace, Name: "minato-bgp"}}.AwaitTurn(ctx)
+	if err != nil && ctx.Err() == nil {
+		a.Log.Warn("cannot read the Lease minato-bgp, so all nodes reset their BGP sessions at once; install the "+
+			"manifests of this release", "error", err)
+	}
+	return done
+}
+
 // lead does the work for the whole cluster until ctx ends.
 func (a *agent) lead(ctx context.Context) {
 	a.Log.Info("this agent is the leader")

@@ -46,9 +46,10 @@ type Config struct {
 // Fleet is all nodes of an instance. Its methods may be called from any goroutine.
 type Fleet struct {
 	cfg      Config
-	source   apply.Source // cfg.Source, or that of a test
-	Nodes    []*Node      // never changes
-	changing sync.Mutex   // held while a node changes its condition
+	source   apply.Source  // cfg.Source, or that of a test
+	Nodes    []*Node       // never changes
+	changing sync.Mutex    // held while a node changes its condition
+	turn     chan struct{} // full while a node resets its BGP sessions
 }
 
 // Node is a virtual node. DNS, Services and Kubelet are set by the creator of the Fleet, before they are needed.
@@ -69,7 +70,7 @@ type Node struct {
 
 // New makes a Fleet, and starts nothing of it.
 func New(cfg Config, nodes []model.Node) *Fleet {
-	f := &Fleet{cfg: cfg, source: cfg.Source}
+	f := &Fleet{cfg: cfg, source: cfg.Source, turn: make(chan struct{}, 1)}
 	for _, n := range nodes {
 		ns := netns.At(n.Netns)
 		node := &Node{Node: n, View: source.NewView(cfg.Source, n.Name), is: condition(cfg.Conditions[n.Name]),
@@ -85,6 +86,16 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 		f.Nodes = append(f.Nodes, node)
 	}
 	return f
+}
+
+// AwaitTurn lets the nodes reset their BGP sessions one after the other; see bgp.Config.
+func (f *Fleet) AwaitTurn(ctx context.Context) (done func()) {
+	select {
+	case f.turn <- struct{}{}:
+		return func() { <-f.turn }
+	case <-ctx.Done():
+		return func() {}
+	}
 }
 
 // Start starts the views and the heartbeats of all nodes. Call it before the nodes' Services start.

@@ -260,3 +260,34 @@ func TestOnlyCandidatesAskTheAPI(t *testing.T) {
 		}
 	})
 }
+
+func TestProcessesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		api := new(leaseAPI)
+		client, err := kubernetes.NewForConfig(&rest.Config{Host: "http://api", Transport: &link{api: api}, QPS: -1,
+			ContentConfig: rest.ContentConfig{ContentType: "application/json"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		e := Election{Client: client, Lease: model.ObjectName{Namespace: "a", Name: "b"}, Candidates: func() int { return 3 }}
+		if _, err := e.AwaitTurn(t.Context()); err == nil {
+			t.Error("without the Lease, there is no error")
+		}
+		api.lease = new(coordinationv1.Lease)
+		api.lease.Namespace, api.lease.Name = "a", "b"
+		var working atomic.Int32
+		var all sync.WaitGroup
+		for range 3 {
+			all.Go(func() {
+				done, err := e.AwaitTurn(t.Context())
+				if n := working.Add(1); n != 1 || err != nil {
+					t.Errorf("%d processes have their turn: %v", n, err)
+				}
+				time.Sleep(time.Minute) // longer than a Lease lasts
+				working.Add(-1)
+				done()
+			})
+		}
+		all.Wait()
+	})
+}

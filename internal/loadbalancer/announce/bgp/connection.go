@@ -52,6 +52,9 @@ type connection struct {
 	*terms
 	table  *table
 	report func(routes int, problem string) // after each change
+	// wantedKeepalive returns the keepalive time of the BGPPeer as it is now. The table wakes the connection for a new one.
+	wantedKeepalive func() time.Duration
+	paths           <-chan path // with other next hops; may be nil
 
 	sent     map[netip.Prefix]bool
 	unsent   map[netip.Prefix]bool // routes that the peer cannot have
@@ -106,14 +109,22 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 		fail(c.receive(refresh))
 	}()
 	var keepalives <-chan time.Time
+	var ticker *time.Ticker
 	if c.keepalive > 0 {
-		ticker := time.NewTicker(c.keepalive)
+		ticker = time.NewTicker(c.keepalive)
 		defer ticker.Stop()
 		keepalives = ticker.C
 	}
 	err := c.send(true, false)
 	for err == nil {
+		before := c.keepalive
+		if c.setKeepalive(c.wantedKeepalive()); c.keepalive != before {
+			ticker.Reset(c.keepalive)
+			_ = c.write(packet.NewBGPKeepAliveMessage()) // the reader reports a failed connection
+		}
 		select {
+		case c.path = <-c.paths:
+			err = c.send(true, false)
 		case <-c.table.wake:
 			err = c.send(false, false)
 		case <-refresh:

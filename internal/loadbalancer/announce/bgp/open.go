@@ -78,10 +78,7 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 	}
 	t := &terms{path: p, asn: s.LocalASN, internal: s.Internal(),
 		hold: time.Duration(min(seconds(s.Hold), theirs.HoldTime)) * time.Second}
-	// A keepalive time that fits the node's hold time may be too long for the peer's.
-	if t.keepalive = t.hold / 3; s.Keepalive > 0 && t.hold > 0 {
-		t.keepalive = min(s.Keepalive, t.keepalive)
-	}
+	t.setKeepalive(s.Keepalive)
 	var families []packet.Family
 	for _, c := range capabilities(theirs) {
 		switch c := c.(type) {
@@ -104,6 +101,13 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 		}
 	}
 	return t, nil
+}
+
+// setKeepalive shortens a keepalive time that fits the node's hold time, but not the peer's. 0 is the default.
+func (t *terms) setKeepalive(wanted time.Duration) {
+	if t.keepalive = t.hold / 3; wanted > 0 {
+		t.keepalive = min(wanted, t.keepalive)
+	}
 }
 
 func isIPv6HopForIPv4(t *packet.CapExtendedNexthopTuple) bool {

@@ -21,6 +21,7 @@ import (
 	"minato/internal/loadbalancer/announce/bfd"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/wake"
 )
 
 const dialTimeout = 5 * time.Second
@@ -54,7 +55,7 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 		}
 		defer probe.Close()
 		p.local = probe.LocalAddr().(*net.UDPAddr).AddrPort().Addr().WithZone("").Unmap()
-		addrs, err = netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+		addrs, err = listAddrs()
 		return err
 	})
 	if errors.Is(err, unix.EADDRNOTAVAIL) && s.Source.IsValid() {
@@ -66,6 +67,39 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 	p.readAddrs(addrs, cfg.Addrs)
 	p.routerID = cmp.Or(s.RouterID, p.hop4, defaultRouterID(cfg))
 	return p, nil
+}
+
+func listAddrs() ([]netlink.Addr, error) {
+	return netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+}
+
+// followHops sends the path again whenever its next hops have changed, until ctx ends. A link may get its address of the
+// other IP family late, as from a router advertisement, or get another one.
+func (p path) followHops(ctx context.Context, cfg *Config, changed chan<- path) {
+	const missing, complete = time.Second, 10 * time.Second
+	for {
+		pause := complete
+		if !p.hop4.IsValid() || !p.hop6.IsValid() {
+			pause = missing
+		}
+		if wake.Sleep(ctx, pause) != nil {
+			return
+		}
+		var addrs []netlink.Addr
+		if cfg.Netns.Do(func() (err error) { addrs, err = listAddrs(); return err }) != nil {
+			continue
+		}
+		next := p
+		next.hop4, next.hop6 = netip.Addr{}, netip.Addr{}
+		if next.readAddrs(addrs, cfg.Addrs); next == p {
+			continue
+		}
+		select {
+		case changed <- next:
+			p = next
+		case <-ctx.Done():
+		}
+	}
 }
 
 // defaultRouterID is for a link without IPv4. Routers from before RFC 6286 accept only a unicast address.

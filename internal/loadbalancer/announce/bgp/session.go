@@ -30,7 +30,7 @@ const (
 	notConnected = "not connected yet"
 )
 
-// session keeps a connection to one peer, with settings that do not change.
+// session keeps a connection to one peer. Only the settings that are not negotiated can change.
 type session struct {
 	cfg      *Config
 	name     string
@@ -39,9 +39,11 @@ type session struct {
 	ctx      context.Context
 	stop     func(ending)
 	done     chan struct{}
+	edited   wake.Signal // of the connect time
 
 	mu       sync.Mutex
-	object   model.ConfigObject
+	peer     model.BGPPeer // as it is now
+	outdated bool          // the negotiated settings of peer differ, and wait for this node's turn
 	status   status.Session
 	detector detector
 	fail     func(error) // ends the present connection
@@ -52,8 +54,9 @@ type session struct {
 
 func newSession(cfg *Config, ports *bfd.Ports, peer model.BGPPeer) *session {
 	ctx, stop := context.WithCancelCause(context.Background())
-	s := &session{cfg: cfg, name: peer.Name, settings: peer.Session, table: newTable(), ctx: ctx, object: peer.Object,
-		stop: func(how ending) { stop(how) }, done: make(chan struct{}), fail: func(error) {},
+	s := &session{cfg: cfg, name: peer.Name, settings: peer.Session, table: newTable(), ctx: ctx, peer: peer,
+		edited: wake.New(),
+		stop:   func(how ending) { stop(how) }, done: make(chan struct{}), fail: func(error) {},
 		status: status.Session{Node: cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Since: time.Now(),
 			Reason: notConnected}}
 	s.detector = detector{ports: ports, profile: peer.BFD, failed: s.bfdFailed}
@@ -63,9 +66,23 @@ func newSession(cfg *Config, ports *bfd.Ports, peer model.BGPPeer) *session {
 // update follows the settings of a peer that do not need a new session.
 func (s *session) update(peer model.BGPPeer) {
 	s.mu.Lock()
-	s.object = peer.Object
+	before := s.peer.Session
+	s.peer, s.outdated = peer, peer.Session.Negotiated() != s.settings.Negotiated()
 	s.mu.Unlock()
+	if before.ConnectRetry != peer.Session.ConnectRetry {
+		s.edited.Notify()
+	}
+	if before.Keepalive != peer.Session.Keepalive {
+		s.table.wake.Notify()
+	}
 	s.detector.setProfile(peer.BFD)
+}
+
+// newest returns the peer as it is now, and whether that needs another session.
+func (s *session) newest() (peer model.BGPPeer, outdated bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.peer, s.outdated
 }
 
 func (s *session) ended() bool {
@@ -89,21 +106,37 @@ func (s *session) run(before []*session) {
 		case <-s.ctx.Done():
 		}
 	}
-	limit := cmp.Or(s.settings.ConnectRetry, retryMax)
 	restarted, pause, began := true, retryMin, time.Now()
+	var refusal error // the last NOTIFICATION since the session was up
 	for s.ctx.Err() == nil {
 		established, err := s.connect(restarted)
 		if s.ctx.Err() != nil {
 			break
 		}
-		s.record(false, 0, err.Error(), !established.IsZero() || time.Since(began) > settleTime)
 		if !established.IsZero() {
-			if restarted = false; time.Since(established) > stableTime {
+			if restarted, refusal = false, nil; time.Since(established) > stableTime {
 				pause = retryMin
 			}
 		}
-		_ = wake.Sleep(s.ctx, pause-rand.N(pause/4)) // so that the nodes do not all come back at once
-		pause = min(2*pause, limit)
+		// After a NOTIFICATION, routers refuse connections for a while. That must not hide the cause.
+		if n, ok := errors.AsType[notification](err); ok {
+			refusal = err
+			s.mu.Lock()
+			s.status.Notification = string(n)
+			s.mu.Unlock()
+		}
+		reason := err.Error()
+		if refusal != nil && refusal != err {
+			reason = refusal.Error() + "; since then: " + reason
+		}
+		s.record(false, 0, reason, !established.IsZero() || time.Since(began) > settleTime)
+		select {
+		case <-s.ctx.Done():
+		case <-s.edited:
+		case <-time.After(pause - rand.N(pause/4)): // so that the nodes do not all come back at once
+		}
+		peer, _ := s.newest()
+		pause = min(2*pause, cmp.Or(peer.Session.ConnectRetry, retryMax))
 	}
 	why, _ := errors.AsType[ending](context.Cause(s.ctx))
 	s.detector.stop(why)
@@ -141,6 +174,12 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 		}
 		s.record(true, routes, problem, true)
 	}}
+	c.wantedKeepalive = func() time.Duration { peer, _ := s.newest(); return peer.Session.Keepalive }
+	if s.settings.Carries(!p.local.Is6()) {
+		paths := make(chan path)
+		c.paths = paths
+		go p.followHops(ctx, s.cfg, paths)
+	}
 	established = time.Now()
 	go s.watchBFD(ctx)
 	return established, c.serve(ctx, func() bool { return s.detector.state() == "up" })
@@ -176,9 +215,7 @@ func (s *session) record(up bool, routes int, reason string, report bool) {
 func (s *session) report() {
 	s.reporting.Lock()
 	defer s.reporting.Unlock()
-	s.mu.Lock()
-	object := s.object
-	s.mu.Unlock()
+	peer, _ := s.newest()
 	state, text := s.state(), "a BGP session is down"
 	if state.Up {
 		text = "a BGP session is up"
@@ -190,13 +227,16 @@ func (s *session) report() {
 		} else {
 			s.cfg.Log.Warn(text, "peer", s.name, "address", state.Address, "error", state.Reason)
 		}
-		s.cfg.Changed(object, state)
+		s.cfg.Changed(peer.Object, state)
 	}
 }
 
 func (s *session) state() status.Session {
 	s.mu.Lock()
 	state := s.status
+	if s.outdated && state.Up {
+		state.Reason = joinReasons(state.Reason, "the changed BGPPeer waits until other nodes have their new sessions")
+	}
 	s.mu.Unlock()
 	state.BFD, state.Reason = s.detector.state(), joinReasons(state.Reason, s.detector.problem(state))
 	return state

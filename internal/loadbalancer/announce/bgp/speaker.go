@@ -8,6 +8,7 @@
 // network namespace of a virtual node, and keeps every route that a peer sends.
 //
 //	speaker.go     follows the snapshots, and starts and stops sessions
+//	turn.go        lets one node after the other reset its sessions
 //	routes.go      the routes of each address, and those that are being withdrawn
 //	table.go       the routes that one peer should have
 //	session.go     connects to one peer again and again; detector.go runs its BFD
@@ -48,6 +49,9 @@ type Config struct {
 	Replaced func() bool
 	// Outlived says that the node goes on forwarding after this process has ended.
 	Outlived bool
+	// AwaitTurn waits until no other node resets its sessions, or until ctx ends. Other nodes then wait for done. nil:
+	// there is no other node.
+	AwaitTurn func(ctx context.Context) (done func())
 	// Changed is called when a session has come up, or is down for a new reason. It must not block.
 	Changed func(peer model.ConfigObject, s status.Session)
 	Log     *slog.Logger
@@ -67,6 +71,7 @@ type Speaker struct {
 	sessions map[string]*session // by the name of the peer
 	retiring []*session
 	complete bool // the routes of a complete snapshot are in the tables
+	queued   bool // the node waits for its turn
 
 	muted, leaving, closed bool // each of them means that there are no sessions
 }
@@ -127,7 +132,7 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 // follow plans next. New routes wait for Publish. The caller holds the mutex, as for all methods in lower case.
 func (s *Speaker) follow(next *model.Snapshot) {
 	s.peers = announce.PeersOf(next, s.cfg.Node)
-	s.stopSessions()
+	s.stopSessions(false)
 	plan := &announce.Plan{}
 	if len(s.peers) > 0 {
 		plan = s.plan.Next(next)
@@ -162,12 +167,13 @@ func (s *Speaker) flush() {
 	}
 }
 
-// stopSessions stops the sessions whose peers are gone or have other settings.
-func (s *Speaker) stopSessions() {
+// stopSessions stops the sessions whose peers are gone or have other settings. Unless it is this node's turn, a session
+// stays while its end would withdraw routes.
+func (s *Speaker) stopSessions(myTurn bool) {
 	for name, session := range s.sessions {
 		before := session.settings
 		i := slices.IndexFunc(s.peers, func(p model.BGPPeer) bool { return p.Name == name })
-		if i >= 0 && s.peers[i].Session == before {
+		if i >= 0 && s.peers[i].Session.Negotiated() == before.Negotiated() {
 			session.update(s.peers[i])
 			continue
 		}
@@ -176,8 +182,13 @@ func (s *Speaker) stopSessions() {
 				p.Session.Remote() == before.Remote() && p.Session.Source == before.Source
 		}
 		switch {
-		case slices.ContainsFunc(s.peers, succeeds):
+		case slices.ContainsFunc(s.peers, succeeds) && (before.GracefulRestart || i < 0):
 			s.retire(session, restarting)
+		case i >= 0 && !myTurn && s.cfg.AwaitTurn != nil && session.state().Up:
+			if session.update(s.peers[i]); !s.queued {
+				s.queued = true
+				go takeTurn(s)
+			}
 		case i >= 0:
 			s.retire(session, reconfigured)
 		default:

@@ -32,6 +32,11 @@ func newWire(conn net.Conn) *wire {
 
 var errClosedByPeer = errors.New("the peer has closed the connection")
 
+// notification is a NOTIFICATION of the peer, in words.
+type notification string
+
+func (n notification) Error() string { return "the peer has ended the session: " + string(n) }
+
 // read returns the next message, which must come within hold unless that is 0. An UPDATE has no body. A NOTIFICATION
 // is an error.
 func (w *wire) read(hold time.Duration) (*packet.BGPMessage, error) {
@@ -51,7 +56,7 @@ func (w *wire) read(hold time.Duration) (*packet.BGPMessage, error) {
 		return nil, fmt.Errorf("the peer has sent an invalid message: %w", err)
 	}
 	if n, ok := m.Body.(*packet.BGPNotification); ok {
-		return nil, fmt.Errorf("the peer has ended the session: %s", describe(n))
+		return nil, notification(describe(n))
 	}
 	return m, nil
 }
@@ -128,7 +133,7 @@ func describe(n *packet.BGPNotification) string {
 	text := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode).String()
 	switch [2]uint8{n.ErrorCode, n.ErrorSubcode} {
 	case [2]uint8{packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS}:
-		return "it expects another AS number from this node; compare myASN with the router's settings"
+		return "it expects another AS number from this node (Bad Peer AS); compare myASN with the router's settings"
 	case [2]uint8{packet.BGP_ERROR_CEASE, bfdDown}:
 		return "its BFD session has failed"
 	case [2]uint8{packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN},
