@@ -108,6 +108,16 @@ func TestWriterOnAClusterWithTheRightsOfTheManifests(t *testing.T) {
 	w.expect(w.status("Gateway/shop"), "own[Accepted=True/Accepted Programmed=False/Pending")
 	checkPolicy(w, account)
 
+	t.Log("a backup brings the Service and its slices back without their owner")
+	w.patch("EndpointSlice/"+frontName("shop")+"-tcp-80-ipv4-0", "{metadata: {ownerReferences: null}}")
+	w.patch("Service/"+frontName("shop"), "{metadata: {ownerReferences: null}}")
+	w.patch("EndpointSlice/proxies", "{endpoints: [{addresses: [10.244.4.5], nodeName: d}]}")
+	w.expect(w.front("shop"), "tcp-80>28000", "10.244.4.5:28000@d/ready=true")
+	w.expect(w.status("Gateway/shop"), "own["+working)
+	if svc, _ := get[anyObject](w, "Service/"+frontName("shop")); len(svc.OwnerReferences) != 1 {
+		t.Errorf("the Service has the owners %v", svc.OwnerReferences)
+	}
+
 	w.delete("Gateway/shop")
 	w.expect(w.front("shop"), "exists=false", "slices=0")
 	w.expect(w.status("HTTPRoute/shop"), "!shop")

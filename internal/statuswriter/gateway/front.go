@@ -25,7 +25,8 @@ import (
 
 const (
 	// manager is the field manager, and the value of the labels managed-by.
-	manager = model.GatewayManager
+	manager        = model.GatewayManager
+	managedByLabel = "app.kubernetes.io/managed-by"
 	// These annotations list the keys that were set for the Gateway, so that they can be removed again.
 	labelsAnnotation      = "minato.io/gateway-labels"
 	annotationsAnnotation = "minato.io/gateway-annotations"
@@ -70,7 +71,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 	f.refusal = model.Condition{}
 	accepted, _ := g.Conditions.Get(model.Accepted)
 	switch {
-	case have != nil && have.GatewayUID != g.UID:
+	case have != nil && have.GatewayUID != g.UID && !(have.GatewayUID == "" && madeFor(g, have.LoadBalancer.Labels)):
 		f.problem = nameTaken(name)
 		fs.hold(f, nil)
 		return fs.writer.WriteSlices(ctx, have, nil)
@@ -105,6 +106,12 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 	return fs.writer.WriteSlices(ctx, have, fs.slicesOf(s, g, f, have))
 }
 
+// madeFor reports whether the labels of a Service are those that minato gives the front of a Gateway. If such a Service
+// has no owner, a backup has brought it back, and the Gateway adopts it.
+func madeFor(g *model.Gateway, labels map[string]string) bool {
+	return labels[managedByLabel] == manager && labels[gatewayv1.GatewayNameLabelKey] == labelValue(g.Ref.Name)
+}
+
 func nameTaken(n model.ServiceName) string {
 	return fmt.Sprintf("Service %s exists, but does not belong to this Gateway; delete that Service", n)
 }
@@ -131,6 +138,9 @@ func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.Target == 0 }
 func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
 	var shaped *corev1.Service
 	sent, err := fs.writer.Write(ctx, fs.initial(s, g), func(svc *corev1.Service) bool {
+		if metav1.GetControllerOfNoCopy(svc) == nil && madeFor(g, svc.Labels) {
+			svc.OwnerReferences = append(svc.OwnerReferences, ownedBy(g)...)
+		}
 		has := source.Service(svc)
 		if has.GatewayUID != g.UID {
 			f.problem = nameTaken(has.Name)
@@ -252,7 +262,7 @@ func replaceKeys(have map[string]string, old string, want map[string]string) map
 
 // labelsOf returns the labels of every object that is made for a Gateway.
 func labelsOf(g *model.Gateway) map[string]string {
-	return map[string]string{"app.kubernetes.io/managed-by": manager,
+	return map[string]string{managedByLabel: manager,
 		gatewayv1.GatewayNameLabelKey: labelValue(g.Ref.Name), gatewayv1.GatewayClassNameLabelKey: labelValue(g.Class)}
 }
 
