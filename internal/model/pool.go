@@ -220,9 +220,11 @@ type AddressRequest struct {
 	Pool    string            // only an address of this pool
 	Sharing string            // Services with the same key may share an address
 	Last    bool              // take the last free address of a pool instead of the first
-	Problem string            // why the request is invalid; the Service then gets no address
-	Unread  Findings          // about annotations without effect; they count only if minato serves the Service
-	Author  StatusAuthor
+	// LastResort lets nodes with the label that excludes them announce the address while only they have ready endpoints.
+	LastResort bool
+	Problem    string   // why the request is invalid; the Service then gets no address
+	Unread     Findings // about annotations without effect; they count only if minato serves the Service
+	Author     StatusAuthor
 }
 
 func (l *LoadBalancing) writeText(w io.Writer) {

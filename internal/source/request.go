@@ -28,6 +28,10 @@ func annotation(o *corev1.Service, name string) string {
 // ones by loadBalancerIP, so a Service that minato creates itself must not use them up.
 const LastAddressAnnotation = "minato.io/prefer-last-address"
 
+// LastResortAnnotation is "true" on the Services in front of minato's proxies; see model.AddressRequest. A drain can
+// leave all proxies on excluded nodes, and Kubernetes moves no pod back.
+const LastResortAnnotation = "minato.io/excluded-nodes-as-last-resort"
+
 // addressRequest reads which load balancer address a Service asks for.
 func addressRequest(o *corev1.Service, w *warnings) model.AddressRequest {
 	if o.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -37,6 +41,7 @@ func addressRequest(o *corev1.Service, w *warnings) model.AddressRequest {
 		Pool: annotation(o, "address-pool"), Sharing: annotation(o, "allow-shared-ip"),
 		Last: o.Annotations[LastAddressAnnotation] == "true", Class: ptr.Deref(o.Spec.LoadBalancerClass, ""),
 		Labels: o.Labels, Unread: unreadAnnotations(o), Author: statusAuthor(o),
+		LastResort: o.Annotations[LastResortAnnotation] == "true",
 	}
 	r.Addrs, r.Problem = askedAddrs(o.Spec.LoadBalancerIP, annotation(o, "loadBalancerIPs"))
 	if r.Problem != "" {

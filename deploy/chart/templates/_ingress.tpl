@@ -10,6 +10,7 @@ pods' ports for tcp-services and udp-services; target, the target port for HTTP,
 */}}
 {{- define "minato.front" -}}
 {{- $service := .values.service -}}
+{{- $own := dict "minato.io/prefer-last-address" "true" "minato.io/excluded-nodes-as-last-resort" "true" -}}
 {{- $type := $service.type -}}
 {{- if eq $type "auto" }}{{ $type = include "minato.serviceType" . }}{{ end -}}
 {{- if and .values.createClass (not (has .class (include "minato.takenOver" .values | splitList ","))) -}}
@@ -29,7 +30,7 @@ kind: Service
 metadata:
   name: {{ .name }}
   namespace: {{ .root.Release.Namespace }}
-  annotations: {{ merge (dict) ($service.annotations | default dict) (dict "minato.io/prefer-last-address" "true") | toJson }}
+  annotations: {{ merge (dict) ($service.annotations | default dict) $own | toJson }}
 spec:
   type: {{ $type }}
   {{- $class := $service.loadBalancerClass | default (index .root.Values.agent.config "load-balancer-class") }}

@@ -29,6 +29,8 @@ func (c cluster) next(s *model.Snapshot, changes model.Changes) cluster {
 type candidate struct {
 	*model.Node
 	unfit Reason
+	// onlyExcluded says that nothing but its label keeps it from announcing.
+	onlyExcluded bool
 }
 
 // reluctant reports whether the node announces only if no other node can. After a pause of the whole machine, all are
@@ -53,7 +55,7 @@ func (c cluster) judge(n *model.Node) candidate {
 	case state == model.PeerCutOff:
 		judged.unfit = NodeCutOff
 	case n.NoLoadBalancers && c.included > 0:
-		judged.unfit = Excluded
+		judged.unfit, judged.onlyExcluded = Excluded, heard || !c.LacksAgent(n.Name)
 	case !heard && c.LacksAgent(n.Name):
 		judged.unfit = NoAgent
 	case state == model.PeerNew:

@@ -43,14 +43,15 @@ func (s score) beats(o score) bool { return o.node == "" || s.compare(o) < 0 }
 // score is the score of a node if it has a ready endpoint. With a reason other than 0, it cannot announce the address.
 func (c *choice) score(n candidate) (score, Reason) {
 	s := score{node: n.Name, permission: permit(n.Node, c.allowed)}
+	reluctant := n.reluctant() || n.onlyExcluded && c.lastResort
 	switch {
 	case !s.granted:
 		return s, NotSelected
-	case n.unfit != 0 && !n.reluctant():
+	case n.unfit != 0 && !reluctant:
 		return s, n.unfit
 	case !n.Addr(c.addr.Is6()).IsValid():
 		return s, NoFamily
-	case n.reluctant():
+	case reluctant:
 		s.rank = readyReluctant
 	}
 	var text [128]byte
@@ -107,7 +108,7 @@ func (r *round) follow(c *choice) *choice {
 		list = r.updateShortlist(c, list)
 	}
 	contested := slices.ContainsFunc(r.changed, func(n candidate) bool {
-		if _, host := slices.BinarySearch(c.hosts, n.Name); !host {
+		if !c.isHost(n) {
 			return false
 		}
 		s, why := c.score(n)

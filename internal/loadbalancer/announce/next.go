@@ -65,7 +65,7 @@ func newRound(before cluster, s *model.Snapshot, changes model.Changes) *round {
 		if n := s.NodeNamed(name); n != nil {
 			r.changed = append(r.changed, r.judge(n))
 		} else {
-			r.changed = append(r.changed, candidate{&model.Node{Name: name}, NodeUnready})
+			r.changed = append(r.changed, candidate{Node: &model.Node{Name: name}, unfit: NodeUnready})
 		}
 	}
 	return r
@@ -89,12 +89,23 @@ func (r *round) followNodes(all model.Ordered[netip.Addr, *Announcement], planne
 		return all
 	}
 	for addr, a := range all.All() {
-		if a.choice == nil || planned[addr] != nil {
+		if a.reach == nil || planned[addr] != nil {
 			continue
 		}
-		if c := r.follow(a.choice); c != a.choice || renew {
+		c := a.choice
+		if c != nil {
+			c = r.follow(c)
+		}
+		// With a last resort, the routes of one node depend on the labels of the other hosts.
+		rerouted := a.reach.lastResort && slices.ContainsFunc(r.changed, a.reach.isHost)
+		if c != a.choice || c != nil && renew || rerouted {
 			next := *a
-			next.take(c)
+			if c != nil {
+				next.take(c)
+			}
+			if rerouted {
+				next.reach = new(*a.reach) // for DiffRoutes
+			}
 			all = all.Set(addr, &next)
 		}
 	}

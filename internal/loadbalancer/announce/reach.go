@@ -13,6 +13,8 @@ type reach struct {
 	services []*model.Service
 	anywhere bool     // a Service has policy Cluster, or shares
 	hosts    []string // nodes with endpoints of the Services that have policy Local, sorted
+	// lastResort says that only the hosts can serve the address, and that all its Services allow excluded ones then.
+	lastResort bool
 }
 
 func newReach(addr netip.Addr, services []*model.Service) *reach {
@@ -31,7 +33,26 @@ func newReach(addr netip.Addr, services []*model.Service) *reach {
 	}
 	slices.Sort(r.hosts)
 	r.hosts = slices.Compact(r.hosts)
+	r.lastResort = !r.anywhere &&
+		!slices.ContainsFunc(services, func(s *model.Service) bool { return !s.LoadBalancer.LastResort })
 	return r
+}
+
+// needsExcluded reports whether excluded nodes advertise the address, because no other node has a ready endpoint.
+func (r *reach) needsExcluded(in cluster) bool {
+	return r.lastResort && !slices.ContainsFunc(r.hosts, func(name string) bool {
+		n := in.NodeNamed(name)
+		if n == nil || n.NoLoadBalancers {
+			return false
+		}
+		rank, serves := r.serves(n)
+		return serves && rank == ready
+	})
+}
+
+func (r *reach) isHost(n candidate) bool {
+	_, host := slices.BinarySearch(r.hosts, n.Name)
+	return host
 }
 
 // serves ranks a node by the backends that it has for connections from outside, at any port of the address. ok is false

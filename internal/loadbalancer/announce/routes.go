@@ -92,7 +92,7 @@ func (a *Announcement) Entries() (entries []Entry, leftOut []LeftOut) {
 
 // routes returns the routes of a node, or the reason why it has none.
 func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
-	if why := a.cluster.unfitToRoute(n); why != 0 {
+	if why := a.cluster.unfitToRoute(n); why != 0 && (why != Excluded || !a.reach.needsExcluded(a.cluster)) {
 		return nil, why
 	}
 	rank, serves := a.reach.serves(n)
