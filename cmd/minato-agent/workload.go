@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"minato/internal/model"
@@ -43,7 +44,7 @@ var (
 		"metrics-address", "agent-namespace"}
 	onlyIngressPods = []string{"ingress-class", "ingress-service", "ingress-host-ports"}
 	flagsOfPods     = map[string][]string{
-		"dns": slices.Concat(allPods, []string{"dns-clients"}),
+		"dns": slices.Concat(allPods, []string{"dns-clients", "state-dir"}),
 		"ingress": slices.Concat(allPods, onlyIngressPods, []string{"take-over-class", "take-over-configmap", "share-hosts",
 			"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
 			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name"}),
@@ -72,6 +73,9 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 		return err
 	}
 	pod.MetricsAddrs = metrics
+	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // older manifests have no writable folder
+		pod.DNS.File = filepath.Join(cfg.StateDir, "names")
+	}
 	return workload.Run(ctx, pod)
 }
 

@@ -53,6 +53,7 @@ type DNS struct {
 	server   *dnsserver.Server
 	corefile *corefile.Applier
 	lastGood *lastgood.Keeper
+	restored bool // it has the names and the Corefile of the last process
 }
 
 // NewDNS makes the DNS of a node.
@@ -88,9 +89,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	if err := os.MkdirAll(filepath.Dir(cfg.File), 0o700); err != nil {
 		return nil, fmt.Errorf("create the folder of node %s: %w", cfg.Node.Name, err)
 	}
-	if d.outlived() {
-		d.lastGood.Restore()
-	}
+	d.restored = d.outlived() && d.lastGood.Restore()
 	return d, nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"minato/internal/dns/corefile"
 	"minato/internal/model"
 	"minato/internal/sys/drain"
+	"minato/internal/sys/wake"
 )
 
 // Pod is DNS or Ingress in an ordinary pod. It needs no privileges, and programs nothing. Its methods may be called
@@ -47,9 +48,10 @@ func NewPod(cfg Config) (*Pod, error) {
 	metrics.MustRegister(cfg.Metrics...)
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
-		publishers = []apply.Publisher{d.table, d.corefile, d.members}
+		publishers = []apply.Publisher{d.table, d.corefile, d.members, d.lastGood}
 		metrics.MustRegister(d.server)
-		n.serve("DNS", p.serveDNS)
+		n.serve("DNS", p.onceComplete(d.restored, d.server.Run))
+		n.run("names on disk", p.onceComplete(false, d.lastGood.Run))
 	} else {
 		if err := n.openIngress(); err != nil {
 			return nil, err
@@ -70,17 +72,18 @@ func (p *Pod) Start(run, serve Start) { p.node.Start(run, serve) }
 // Node returns the part of the Pod that answers questions about its state. It has no Proxy.
 func (p *Pod) Node() *Node { return p.node }
 
-// serveDNS listens only with a complete state. A container that has restarted may still be an endpoint, and without the
-// Corefile it would ignore its acl, and send the names of stub domains to the wrong upstreams.
-func (p *Pod) serveDNS(ctx context.Context) error {
-	for !p.complete.Load() {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(10 * time.Millisecond):
+// onceComplete delays a part of DNS until the state is complete, unless that of the last process is restored. A
+// container that has restarted may still be an endpoint. Without the Corefile it would ignore its acl, and send the
+// names of stub domains to the wrong upstreams.
+func (p *Pod) onceComplete(restored bool, run func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		for !restored && !p.complete.Load() {
+			if wake.Sleep(ctx, 10*time.Millisecond) != nil {
+				return nil
+			}
 		}
+		return run(ctx)
 	}
-	return p.node.cfg.DNS.server.Run(ctx)
 }
 
 // readiness is the last apply.Publisher of a Pod.

@@ -3,12 +3,15 @@
 package agent_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -145,6 +148,26 @@ func TestDNSPods(t *testing.T) {
 	if len(q.Lost) > 0 {
 		t.Errorf("during the rollout %d of %d queries were lost; the first: %v", len(q.Lost), q.Asked, q.Lost[0])
 	}
+}
+
+func TestADNSContainerThatRestartsWithoutTheAPIAnswersAsBefore(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.endpoints(one)
+	w.api.Set(corefile(".:53 {\n kubernetes cluster.local\n hosts {\n 192.0.2.7 nas.example\n }\n}"))
+	a := w.newAccount()
+	state := filepath.Join(filepath.Dir(a.kubeconfig), "state")
+	if err := cmp.Or(os.Mkdir(state, 0o700), os.Chown(state, 65532, 65532)); err != nil {
+		t.Fatal(err)
+	}
+	first := w.startPod(2, a, "--workload=dns", "--state-dir="+state)
+	await(t, func() error { _, err := os.Stat(filepath.Join(state, "names")); return err })
+	_ = first.cmd.Process.Kill()
+	a.forbid("services")
+	second := w.startPod(3, a, "--workload=dns", "--state-dir="+state)
+	eventuallyAnswers(t, &load.Questions{From: load.Source{NS: w.node, DNS: second.addr + ":53"},
+		Names: map[string]string{webName: netip.MustParseAddrPort(vip).Addr().String(), "nas.example.": "192.0.2.7"}})
+	second.awaitStatus("10256/readyz", http.StatusServiceUnavailable) // so a pod that alone lacks the API gets no queries
 }
 
 // silentNodeIsLeftOut checks that a DNS pod follows the Lease of the agents.

@@ -180,10 +180,14 @@ spec:
         - {name: config, mountPath: /etc/minato-agent, readOnly: true}
         {{- if eq .workload "ingress" }}
         - {name: bodies, mountPath: /tmp}
+        {{- else }}
+        - {name: state, mountPath: /var/lib/minato-agent}
         {{- end }}
       volumes:
       - {name: config, configMap: {name: {{ .name }}}}
       {{- if eq .workload "ingress" }}
       - {name: bodies, emptyDir: {sizeLimit: 2Gi}} # buffered request bodies
+      {{- else }}
+      - {name: state, emptyDir: {}} # the names, for a restart while the API is down
       {{- end }}
 {{- end -}}

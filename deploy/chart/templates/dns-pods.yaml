@@ -3,6 +3,7 @@
   "selector" (dict "app.kubernetes.io/name" "minato-dns")
   "reads" (ternary (list "namespaces" "nodes") (list "namespaces") (hasKey .Values.dns.config "dns-clients"))
   "localRules" (print (include "minato.corefileRules" .) "\n" (include "minato.eventRules" .))
+  "args" (list "--state-dir=/var/lib/minato-agent")
   "pod" (dict "dnsPolicy" "Default" "priorityClassName" "system-cluster-critical")
   "ports" (list (dict "name" "dns" "containerPort" 53 "protocol" "UDP")
     (dict "name" "dns-tcp" "containerPort" 53 "protocol" "TCP") (dict "name" "metrics" "containerPort" 9153)) -}}

@@ -60,6 +60,7 @@ type Config struct {
 // DNS configures a DNS pod.
 type DNS struct {
 	Clients []netip.Prefix // whose queries are answered, beside those of nodes and pods; none: everybody's
+	File    string         // keeps the names for the next container of the pod; empty: they are not kept
 }
 
 // Ingress configures an Ingress pod.
@@ -200,7 +201,7 @@ func awaitAddr(a netip.Addr) {
 
 func (w *workload) addDNS(c *node.Config) (err error) {
 	w.dns, err = node.NewDNS(node.DNSConfig{Node: c.Node, Sockets: c.Sockets, Log: w.Log, Pod: true, Port: 53,
-		Zone: dns.Zone{Domain: w.Domain, Service: model.DNSService}, Clients: w.DNS.Clients})
+		Zone: dns.Zone{Domain: w.Domain, Service: model.DNSService}, Clients: w.DNS.Clients, File: w.DNS.File})
 	c.DNS, w.arrivals = w.dns, w.dns.Arrivals
 	return err
 }
