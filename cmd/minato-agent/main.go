@@ -55,7 +55,7 @@ func run(ctx context.Context, args []string) error {
 	if fs.Lookup(controlsocket.PodFlag).Value.String() == "true" {
 		return controlsocket.Pipe(ctx, os.Stdin, os.Stdout)
 	}
-	if probing.server || probing.client {
+	if probing.server || probing.client || probing.order != "" {
 		return probing.run(ctx)
 	}
 	if *file != "" {

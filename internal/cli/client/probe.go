@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/inspect/attempt/incluster"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/installed"
 	"minato/internal/inspect/remote"
 )
 
@@ -22,7 +23,8 @@ type probeFlags struct {
 func (p *probeFlags) add(c *cobra.Command) {
 	c.Flags().BoolVar(&p.on, "probe", false,
 		"also make the real connection; on a cluster, this adds an ephemeral container or a temporary pod")
-	c.Flags().StringVar(&p.image, "probe-image", incluster.DefaultImage, "image with busybox, for --probe on a cluster")
+	c.Flags().StringVar(&p.image, "probe-image", incluster.DefaultImage,
+		"image with busybox, for --probe on a cluster; without this flag, the image of an installed minato comes first")
 }
 
 // check returns an error if the flags do not fit together.
@@ -64,11 +66,14 @@ func (p *probeFlags) inCluster(c *cobra.Command, t Target, cluster *remote.Clust
 		return nil
 	}
 	return CleansUp(func(c *cobra.Command, _ []string) error {
-		return incluster.Probe(c.Context(), incluster.Config{Kubeconfig: t.Kubeconfig, Context: t.Context,
-			Namespace: cmp.Or(q.Namespace, cluster.Namespace), Image: p.image, Say: announce(c)}, r,
-			func(to string) (explain.Result, error) {
-				q.To = to
-				return cluster.Explain(q)
-			})
+		cfg := incluster.Config{Kubeconfig: t.Kubeconfig, Context: t.Context,
+			Namespace: cmp.Or(q.Namespace, cluster.Namespace), Image: p.image, Say: announce(c)}
+		if pods, err := installed.Open(t.Kubeconfig, t.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
+			cfg.OwnImage = pods.Image(c.Context())
+		}
+		return incluster.Probe(c.Context(), cfg, r, func(to string) (explain.Result, error) {
+			q.To = to
+			return cluster.Explain(q)
+		})
 	})(c, nil)
 }

@@ -5,6 +5,7 @@
 //
 //	attempt.go  chooses the steps
 //	direct.go   carries them out with the sockets of this process, with resolve.go (the resolver of a pod)
+//	order.go    does so in a container with minato's image
 //	judge.go    compares the observations with the calculation, with unchecked.go (what is still open)
 //	surprise.go follows a name that leads to another Service than calculated
 //	cause.go    names the likely cause of a failure, with sockets.go (where a pod listens)

@@ -33,3 +33,12 @@ func (c *Cluster) Connections(ctx context.Context, node string, port uint16) ([]
 	return askNode[[]report.Connection](ctx, c, nodes[0], "/inspect/"+report.InspectConnections,
 		url.Values{"port": {fmt.Sprint(port)}}, c.Timeout)
 }
+
+// Image returns the image of a pod of minato that is ready; empty if there is none, or if the account may not see it.
+func (c *Cluster) Image(ctx context.Context) string {
+	pods, _, _ := c.find(ctx, "")
+	if ready := where(pods, func(p Pod) bool { return p.Ready }); len(ready) > 0 {
+		return ready[0].Image
+	}
+	return ""
+}

@@ -37,7 +37,7 @@ func (p *prober) container(argv []string) corev1.Container {
 		argv[i] = strings.ReplaceAll(argv[i], "$", "$$")
 	}
 	return corev1.Container{
-		Name: "minato-probe-" + rand.String(5), Image: p.Image, ImagePullPolicy: corev1.PullIfNotPresent, Command: argv,
+		Name: "minato-probe-" + rand.String(5), Image: p.image(), ImagePullPolicy: corev1.PullIfNotPresent, Command: argv,
 		SecurityContext: &corev1.SecurityContext{
 			RunAsNonRoot: new(true), RunAsUser: new(int64(65532)), RunAsGroup: new(int64(65532)),
 			AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true),
@@ -87,7 +87,7 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 		where = "in the network of "
 	}
 	p.Say(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
-		pod.Name, p.Image, where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
+		pod.Name, p.image(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
 	// A cancelled request might create the pod after the request that deletes it.
 	creating, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
 	defer cancel()
@@ -118,7 +118,7 @@ func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose strin
 	}
 	c := p.container(argv)
 	p.Say(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. It ends by itself, but "+
-		"stays listed in the pod", c.Name, p.Image, pod.Namespace, pod.Name, purpose))
+		"stays listed in the pod", c.Name, c.Image, pod.Namespace, pod.Name, purpose))
 	patch, err := json.Marshal(map[string]map[string][]corev1.Container{"spec": {"ephemeralContainers": {c}}})
 	if err != nil {
 		return "", err
@@ -196,15 +196,15 @@ func progress(pod *corev1.Pod, container string, state *string) (ended bool, err
 		case t != nil && t.ExitCode == 0:
 			return true, nil
 		case t != nil:
-			return false, fmt.Errorf("the image %s ended with exit code %d: %s; %s", c.Image, t.ExitCode,
-				printable(cmp.Or(t.Message, t.Reason)), imageAdvice)
+			return false, imageError(fmt.Sprintf("the image %s ended with exit code %d: %s", c.Image, t.ExitCode,
+				printable(cmp.Or(t.Message, t.Reason))))
 		case w == nil:
 			*state = "it still runs"
 		case w.Reason == "" || w.Reason == "ContainerCreating" || w.Reason == "PodInitializing":
 			*state = "it is still being created; `kubectl describe pod` shows why"
 		default:
-			return false, fmt.Errorf("the image %s does not start: %s: %s; %s", c.Image, w.Reason, printable(w.Message),
-				imageAdvice)
+			return false, imageError(fmt.Sprintf("the image %s does not start: %s: %s", c.Image, w.Reason,
+				printable(w.Message)))
 		}
 	}
 	if pod.Status.Phase == corev1.PodFailed {

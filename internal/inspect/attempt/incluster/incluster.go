@@ -1,5 +1,5 @@
-// Package incluster carries out the steps of package attempt in any cluster, with the user's own account and the image
-// busybox.
+// Package incluster carries out the steps of package attempt in any cluster, with the user's own account. It uses
+// minato's image where that is installed, and otherwise busybox.
 //
 // In a client pod it adds an ephemeral container, which has the pod's address, labels and resolv.conf. For "any pod"
 // and for nodes it creates a pod, and deletes it again. Each container runs one command, and ends by itself. From
@@ -8,6 +8,7 @@ package incluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -34,6 +35,7 @@ type Config struct {
 	Kubeconfig, Context string       // empty: as kubectl without a flag
 	Namespace           string       // of the pod for a node; empty: default
 	Image               string       // must contain busybox
+	OwnImage            string       // that of minato-agent, which is tried first; may be empty
 	Say                 func(string) // tells the user what will be run or created
 }
 
@@ -62,8 +64,21 @@ type prober struct {
 	from explain.Origin
 }
 
-// Run runs the script where the client is.
+// Run carries out the steps where the client is.
 func (p *prober) Run(ctx context.Context, s attempt.Steps) (attempt.Seen, error) {
+	for {
+		seen, err := p.run(ctx, s)
+		if !p.fallsBack(err) {
+			return seen, err
+		}
+	}
+}
+
+func (p *prober) run(ctx context.Context, s attempt.Steps) (attempt.Seen, error) {
+	command, parse := command, parse
+	if p.OwnImage != "" {
+		command, parse = ownCommand, parseReply
+	}
 	var output, from, sidecar string
 	var err error
 	if namespace, name, isPod := strings.Cut(p.from.Name, "/"); isPod {
@@ -134,14 +149,30 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 		}
 	}
 	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
-		tables, err = p.inEphemeral(ctx, pod, "read these files, because cat could not be run there", append(
-			[]string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"},
-			files...))
+		for tables, err = p.readTables(ctx, pod, protocol, files); p.fallsBack(err); {
+			tables, err = p.readTables(ctx, pod, protocol, files)
+		}
 	}
 	if err == nil && !strings.Contains(tables, "local_address") {
 		err = errors.New("the pod shows no table of sockets")
 	}
 	return tables, err
+}
+
+// readTables reads the files with the sockets of a protocol in an ephemeral container.
+func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
+	const purpose = "read these files, because cat could not be run there"
+	if p.OwnImage == "" {
+		return p.inEphemeral(ctx, pod, purpose, append(
+			[]string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"},
+			files...))
+	}
+	var r attempt.Reply
+	output, err := p.inEphemeral(ctx, pod, purpose, order(attempt.Order{Protocol: protocol}))
+	if err == nil {
+		err = json.Unmarshal([]byte(output), &r)
+	}
+	return r.Tables, err
 }
 
 // exec runs a program in the first running container of a pod, and returns the beginning of its output.

@@ -1,0 +1,62 @@
+package attempt
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"time"
+
+	"minato/internal/sys/wake"
+)
+
+// OrderFlag is the flag of minato-agent whose value is an Order in JSON.
+const OrderFlag = "probe-order"
+
+// Order is what minato's own image does in the place of a client. The image may be of another release than the command
+// line, so fields are only ever added.
+type Order struct {
+	Delay    time.Duration
+	Steps    *Steps // may be nil
+	Protocol string // whose tables of sockets are wanted; may be empty
+}
+
+// Reply is the result of an Order.
+type Reply struct {
+	Seen
+	Tables string // see Prober.Sockets
+}
+
+// Obey carries out an Order from this process, and writes the Reply.
+func Obey(ctx context.Context, text string, out io.Writer) error {
+	var o Order
+	if err := json.Unmarshal([]byte(text), &o); err != nil {
+		return fmt.Errorf("read the order: %w", err)
+	}
+	err := wake.Sleep(ctx, o.Delay)
+	var r Reply
+	if o.Steps != nil && err == nil {
+		r.Seen, err = Direct{Say: func(string) {}, Dial: new(net.Dialer).DialContext,
+			Files: &ResolverFiles{ResolvConf: beginning("/etc/resolv.conf"), Hosts: beginning("/etc/hosts")}}.Run(ctx, *o.Steps)
+	}
+	if err != nil {
+		return err
+	}
+	if o.Protocol == "tcp" || o.Protocol == "udp" {
+		r.Tables = beginning("/proc/net/"+o.Protocol) + "\n" + beginning("/proc/net/"+o.Protocol+"6")
+	}
+	return json.NewEncoder(out).Encode(r)
+}
+
+// beginning returns the first part of a file; nothing if it cannot be read. TCP lists its listening sockets first.
+func beginning(name string) string {
+	file, err := os.Open(name)
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	text, _ := io.ReadAll(io.LimitReader(file, 256<<10))
+	return string(text)
+}
