@@ -76,8 +76,7 @@ func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 			", but the agents look for it and its pools in "+c.PoolNamespace(),
 			"set agent.config.pool-namespace="+d.Namespace+" in the chart's values")
 	}
-	pod := &d.Spec.Template.Spec
-	class, _ := Flag(cmp.Or(containerOf(pod, "speaker"), &pod.Containers[0]), "lb-class")
+	class, _ := Flag(speakerOf(d), "lb-class")
 	if class != "" && class != c.balancerSetting("load-balancer-class") {
 		level := Differs
 		if len(c.Agents()) > 0 {

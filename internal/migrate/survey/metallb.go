@@ -22,10 +22,14 @@ const (
 	frrK8sMode = "frr-k8s"
 )
 
+func speakerOf(d *appsv1.DaemonSet) *corev1.Container {
+	pod := &d.Spec.Template.Spec
+	return cmp.Or(containerOf(pod, "speaker"), &pod.Containers[0])
+}
+
 // speakerSetting returns a flag of MetalLB's speaker, or else the variable that is its default. Each may be "".
 func speakerSetting(d *appsv1.DaemonSet, flag, variable string) string {
-	pod := &d.Spec.Template.Spec
-	speaker := cmp.Or(containerOf(pod, "speaker"), &pod.Containers[0])
+	speaker := speakerOf(d)
 	value, _ := Flag(speaker, flag)
 	for _, v := range speaker.Env {
 		if v.Name == variable {

@@ -38,7 +38,8 @@ func checkBalancerSwitch(c *checker) {
 			c.add(Differs, LoadBalancer, "config", n.String(), "")
 		}
 	}
-	addresses := announce.New(c.Balancing).Announcements()
+	plan := announce.New(c.Balancing)
+	addresses := plan.Announcements()
 	var lost []string
 	for _, a := range addresses {
 		if a.Why == announce.NoPool && c.Balancing.Service(a.Services[0]).LoadBalancer.Author == model.ByMetalLB {
@@ -47,11 +48,12 @@ func checkBalancerSwitch(c *checker) {
 	}
 	c.addFor(lost, Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: %s",
 		"create an IPAddressPool and an advertisement for them")
+	speaks := map[string]bool{}
+	for _, n := range c.Nodes {
+		speaks[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return Fits(d, &n) })
+	}
+	compareWithMetalLB(c, speakers[0], plan, speaks)
 	if len(l.Peers) > 0 {
-		speaks := map[string]bool{}
-		for _, n := range c.Nodes {
-			speaks[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return Fits(d, &n) })
-		}
 		checkPeers(c, speakers, speaks)
 		checkRoutes(c, speakers, speaks, addresses)
 	}
@@ -75,7 +77,7 @@ func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return found
 	})
-	if speakerSetting(d, "ignore-exclude-lb", "") == "true" && len(excluded) > 0 && len(excluded) < len(c.Nodes) {
+	if ignoresExclusion(d) && len(excluded) > 0 && len(excluded) < len(c.Nodes) {
 		c.add(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
 			", and minato does not", "remove it from the nodes that are to announce addresses")
 	}

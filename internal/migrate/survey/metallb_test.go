@@ -20,6 +20,18 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 	layer2 := object("metallb.io/v1beta1", "L2Advertisement", namespace, "lan", "spec: {}")
 	extras := object("v1", "ConfigMap", namespace, "bgpextras", "data: {extras: 'router bgp 1'}")
 	own := object("frrk8s.metallb.io/v1beta1", "FRRConfiguration", namespace, "uplink", "spec: {}")
+	// release runs one in a mode. With ipv6, the Service has only that family, and the peer has only IPv4.
+	release := func(tag, mode string, more ...string) []string {
+		return append(more, "{name: speaker, env", "{name: speaker, image: 'speaker:"+tag+"', env", "native", mode)
+	}
+	ipv6 := []string{"198.51.100.0/24", "'2001:db8::/64'", "198.51.100.1", "'2001:db8::1'", "10.96.0.80", "'fd00::80'",
+		"IPv4", "IPv6", "10.244.0.5", "'fd01::5'"}
+	excluded := []string{"labels: {}", "labels: {node.kubernetes.io/exclude-from-external-load-balancers: ''}",
+		"Policy: Cluster", "Policy: Local"}
+	status := func(kind, rest string) string {
+		return object("metallb.io/v1beta1", kind, namespace, "a", "status: {serviceNamespace: shop, serviceName: web, "+rest+"}")
+	}
+	const changes = "blocks changes, " + ecmp
 	for name, c := range map[string]struct {
 		replace           []string
 		more, want, words string
@@ -38,6 +50,30 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 			more: object("metallb.io/v1beta1", "BFDProfile", namespace, "fast", "spec: {echoMode: true}")},
 		"a wrong peer": {replace: []string{"192.0.2.1", "nowhere"}, want: "blocks config",
 			words: "BGPPeer metallb-system/router"},
+		"no hold time": {replace: []string{peer, peer + ", holdTime: 0s"}, want: "differs config, " + ecmp, words: "90s"},
+
+		"IPv6 over IPv4 with an old FRR": {replace: release("v0.14.9", "frr", ipv6...), want: changes,
+			words: "v0.14.9 sends these routes over a session of the other IP family, and minato would not: 2001:db8::1/128"},
+		"the same with an unknown release": {replace: release("main", "frr", ipv6...), want: changes},
+		"the same with a new FRR":          {replace: release("v0.15.2", "frr", ipv6...), want: ecmp},
+		"the same without FRR":             {replace: release("v0.14.9", "native", ipv6...), want: ecmp},
+		"the same with both families": {want: ecmp,
+			replace: append(release("v0.14.9", "frr", ipv6...), peer, peer+", dualStackAddressFamily: true")},
+		"the same with disableMP": {want: "differs config, " + ecmp,
+			replace: append(release("v0.14.9", "frr", ipv6...), peer, peer+", disableMP: true")},
+		"pods on an excluded node, before that counted": {replace: release("v0.13.12", "native", excluded...),
+			want: "blocks changes, differs nodes, " + ecmp, words: "any more: 198.51.100.1/32 to peer router"},
+		"pods on an excluded node": {replace: release("v0.14.0", "native", excluded...), want: ecmp},
+		"an aggregate beyond its pool": {want: "blocks changes, differs config, " + ecmp, words: "198.51.100.0/24 to peer",
+			replace: []string{"198.51.100.0/24", "198.51.100.1-198.51.100.9", "all}, spec: {}",
+				"all}, spec: {aggregationLength: 24}"}},
+		"an address that minato would take back": {want: changes, words: "would lose an address: 198.51.100.1 (shop/web",
+			replace: []string{"type: LoadBalancer,", "type: LoadBalancer, loadBalancerIP: 198.51.100.2,"}},
+		"MetalLB's status agrees": {more: status("ServiceBGPStatus", "node: n1, peers: [router]"), want: ecmp},
+		"its status has another peer": {more: status("ServiceBGPStatus", "node: n1, peers: [router, spare]"), want: changes,
+			words: "shop/web from n1 to spare"},
+		"its status has layer 2": {more: status("ServiceL2Status", "node: n1"), want: changes},
+
 		"a password": {replace: []string{peer, peer + ", passwordSecret: {name: md5}"}, want: ecmp},
 		"no pool":    {replace: []string{"100.0/24", "101.0/24"}, want: "blocks config, " + ecmp, words: "in no pool"},
 		"the old format": {replace: []string{"kind: BGP", "kind: Other", "kind: IPAddress", "kind: Another"}, want: ecmp,

@@ -64,6 +64,8 @@ type Custom map[string][]unstructured.Unstructured
 // The custom resources that the checks read.
 const (
 	metalLBPools        = "ipaddresspools.metallb.io"
+	layer2Statuses      = "servicel2statuses.metallb.io"
+	bgpStatuses         = "servicebgpstatuses.metallb.io"
 	frrConfigurations   = "frrconfigurations.frrk8s.metallb.io"
 	felixConfigurations = "felixconfigurations.crd.projectcalico.org"
 	calicoInstallations = "installations.operator.tigera.io"
@@ -93,7 +95,7 @@ func checkedResources() (all []schema.GroupVersionResource) {
 	for _, kind := range [][2]string{
 		{metalLBPools, "v1beta1"}, {frrConfigurations, "v1beta1"}, {felixConfigurations, "v1"},
 		{calicoInstallations, "v1"}, {calicoPolicies, "v1"}, {calicoGlobal, "v1"}, {ciliumPolicies, "v2"},
-		{ciliumGlobal, "v2"},
+		{ciliumGlobal, "v2"}, {layer2Statuses, "v1beta1"}, {bgpStatuses, "v1beta1"},
 	} {
 		all = append(all, schema.ParseGroupResource(kind[0]).WithVersion(kind[1]))
 	}
