@@ -2,11 +2,8 @@ package statuswriter
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"math"
-	"net/netip"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -67,46 +64,11 @@ func poolStatuses(l *model.LoadBalancing, p *ipam.Plan) map[model.ConfigObject]p
 		if pool.Object.Kind != "IPAddressPool" {
 			continue
 		}
-		var s poolStatus
-		for _, r := range pool.Ranges {
-			if r.First.Is6() {
-				s.AvailableIPv6 = min(s.AvailableIPv6, math.MaxInt64-size(r)) + size(r)
-			} else {
-				s.AvailableIPv4 += size(r)
-			}
-			if r.First.Is4() && pool.AvoidBuggyIPs {
-				s.AvailableIPv4 -= buggy(number(r.Last)) - buggy(number(r.First)-1)
-			}
-		}
+		s := poolStatus{AvailableIPv4: pool.Size(false), AvailableIPv6: pool.Size(true)}
 		s.AssignedIPv4 = int64(p.Assigned[ipam.PoolFamily{Object: pool.Object}])
 		s.AssignedIPv6 = int64(p.Assigned[ipam.PoolFamily{Object: pool.Object, IPv6: true}])
 		s.AvailableIPv4, s.AvailableIPv6 = s.AvailableIPv4-s.AssignedIPv4, s.AvailableIPv6-s.AssignedIPv6
 		all[pool.Object] = s
 	}
 	return all
-}
-
-// size is the number of addresses in a range; MaxInt64 stands for all greater numbers.
-func size(r model.AddrRange) int64 {
-	first, last := r.First.As16(), r.Last.As16()
-	if [8]byte(first[:8]) != [8]byte(last[:8]) {
-		return math.MaxInt64
-	}
-	if n := low(last) - low(first); n < math.MaxInt64 {
-		return int64(n) + 1
-	}
-	return math.MaxInt64
-}
-
-func low(a [16]byte) uint64 { return binary.BigEndian.Uint64(a[8:]) }
-
-func number(a netip.Addr) int64 { return int64(low(a.As16()) & math.MaxUint32) }
-
-// buggy counts the IPv4 addresses up to a number that end in .0 or .255.
-func buggy(last int64) int64 {
-	n := 2*(last>>8) + 1
-	if last&255 == 255 {
-		n++
-	}
-	return n
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"minato/internal/inspect/installed"
+	"minato/internal/migrate/survey"
 )
 
 // Installation is the Target of a command that asks the pods of minato in a cluster.
@@ -29,6 +30,7 @@ func (i *Installation) ask(f func(*installed.Cluster) (ok bool, err error)) erro
 		return err
 	}
 	defer cluster.Close()
+	cluster.Survey = survey.Overview
 	switch ok, err := f(cluster); {
 	case errors.Is(err, installed.ErrNotInstalled):
 		return fmt.Errorf("%w, so `%s` has no pods to ask; `explain`, `dashboard`, `verify` and `migrate` work without "+

@@ -23,7 +23,8 @@ func statusCommand(o *Options) *cobra.Command {
 			"Exit code 0: healthy; 1: a component fails or has been behind for more than 10 s,\n" +
 			"a node is stopped or unreachable, or an object is set aside. A BGP session that is down is only a warning.\n" +
 			"With --kubeconfig or --context, it shows the pods of minato in that cluster, with their versions and " +
-			"leaders, and\nwhich node announces each load balancer address.",
+			"leaders,\nwho serves each job, and which node announces each load balancer address. It also fails if a job is " +
+			"needed,\nand nobody serves it.",
 		Example: "  minato status\n  minato status --watch\n  minato status -o json\n  minato status --context production",
 		RunE: func(c *cobra.Command, _ []string) error {
 			out := paintStates(c.OutOrStdout(), Painter(c.OutOrStdout()))

@@ -49,6 +49,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Finding, error) {
 		return nil, err
 	}
 	var f findings
+	f.checkServed(s)
 	f.checkPods(s)
 	f.checkJobs(s)
 	var proxies []Pod
@@ -65,6 +66,25 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Finding, error) {
 	}
 	f.add("not checked", checklist.Warn, "", s.NotChecked...)
 	return f, ctx.Err()
+}
+
+// checkServed says who serves each job, and what the installation lacks.
+func (f *findings) checkServed(s Status) {
+	for _, j := range s.Jobs {
+		for _, outage := range j.Outages {
+			f.add("jobs", checklist.Fail, outage.Advice, j.Name+": "+outage.Text)
+		}
+		if len(j.Outages) == 0 {
+			f.add("jobs", checklist.OK, "",
+				j.Name+": "+cmp.Or(strings.Join(j.ServedBy, ", "), strings.TrimPrefix(j.State(), "ok; ")))
+		}
+	}
+	for _, fault := range s.faults {
+		f.add("workloads", checklist.Fail, fault.Advice, fault.Text)
+	}
+	for _, hint := range s.hints {
+		f.add("values", checklist.Warn, hint.Advice, hint.Text)
+	}
 }
 
 func (f *findings) checkPods(s Status) {
@@ -118,8 +138,8 @@ func (f *findings) checkJobs(s Status) {
 			}
 		}
 	}
-	if len(leaders)+len(s.Problems) > 0 {
-		f.check("leaders", few(leaders), checklist.Fail, "if it stays, see the logs of these pods", s.Problems...)
+	if len(leaders)+len(s.leaderless) > 0 {
+		f.check("leaders", few(leaders), checklist.Fail, "if it stays, see the logs of these pods", s.leaderless...)
 	}
 	const mostHeartbeats = 100
 	switch sending := senders(s.Pods); {

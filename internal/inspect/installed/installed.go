@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"minato/internal/inspect/report"
 	"minato/internal/source/kube"
 )
 
@@ -34,6 +35,8 @@ import (
 type Cluster struct {
 	// Timeout is how long a pod may take to answer. Commands that read a whole kernel wait four times as long.
 	Timeout time.Duration
+	// Survey reads who serves the jobs, also among other programs. If it is nil, only minato's pods are judged.
+	Survey func(context.Context, kubernetes.Interface) (report.Overview, error)
 
 	rest      *rest.Config
 	api       kubernetes.Interface

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"minato/internal/apply/status"
 	"minato/internal/inspect/report"
@@ -19,13 +20,16 @@ type Status struct {
 	Healthy    bool             `json:"healthy"`
 	API        string           `json:"api"`
 	Pods       []PodStatus      `json:"pods"`
+	Jobs       []report.Job     `json:"jobs,omitempty"`
 	Addresses  []report.Address `json:"addresses"`
 	Sessions   []status.Session `json:"sessions,omitempty"` // of BGP
 	Problems   []string         `json:"problems,omitempty"` // of the whole cluster
 	Warnings   []string         `json:"warnings,omitempty"` // they leave it healthy
 	NotChecked []string         `json:"notChecked,omitempty"`
 
-	duplicates []string // the Warnings about addresses that two nodes announce
+	// These are parts of Problems and Warnings.
+	duplicates, leaderless []string
+	faults, hints          []report.Fault
 }
 
 // PodStatus is the state of one pod.
@@ -40,8 +44,15 @@ type PodStatus struct {
 
 // Status asks all pods, or those of one node. The error is ErrNotInstalled if the cluster has none.
 func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
+	var overview report.Overview
+	var unsurveyed error
+	if c.Survey != nil && node == "" {
+		brief, cancel := context.WithTimeout(ctx, c.longTimeout())
+		overview, unsurveyed = c.Survey(brief, c.api)
+		cancel()
+	}
 	pods, forbidden, err := c.find(ctx, node)
-	if err != nil {
+	if err != nil && (!errors.Is(err, ErrNotInstalled) || !overview.Installed) {
 		return Status{}, err
 	}
 	all := make([]PodStatus, len(pods))
@@ -50,7 +61,13 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		all[i].Report, all[i].err = c.report(ctx, pods[i])
 	})
 	s := summarize(all, node == "")
-	s.API = c.rest.Host
+	if s.API = c.rest.Host; node == "" {
+		s.addOverview(overview)
+	}
+	if unsurveyed != nil {
+		reason, _, _ := strings.Cut(unsurveyed.Error(), "\n")
+		s.NotChecked = append(s.NotChecked, "who serves the jobs: "+reason)
+	}
 	for _, namespace := range forbidden {
 		s.NotChecked = append(s.NotChecked, "namespace "+namespace+": this account lacks the right `list pods` there")
 	}
@@ -78,11 +95,33 @@ func summarize(pods []PodStatus, whole bool) Status {
 	s.joinAddresses()
 	s.Warnings = slices.Concat(s.duplicates, report.SessionWarnings(s.Sessions))
 	if whole {
-		s.Problems = leaderless(pods)
+		s.leaderless = leaderless(pods)
+		s.Problems = slices.Clone(s.leaderless)
 		s.Warnings = append(s.Warnings, unheard(pods)...)
 	}
 	s.Healthy = s.Healthy && len(s.Problems) == 0
 	return s
+}
+
+// addOverview joins what the API says about the jobs with what the pods say about the addresses.
+func (s *Status) addOverview(o report.Overview) {
+	var allocation report.Allocation
+	for _, p := range s.Pods {
+		if p.Report.Does(report.LoadBalancer) && p.Report.Leader {
+			allocation = p.Report.Allocation
+		}
+	}
+	o.AddAddresses(s.Addresses, allocation)
+	s.Jobs, s.faults, s.hints = o.Jobs, o.Faults, o.Hints
+	for _, j := range s.Jobs {
+		for _, f := range j.Outages {
+			s.Problems = append(s.Problems, j.Name+": "+f.Text)
+		}
+	}
+	for _, f := range o.Faults {
+		s.Problems = append(s.Problems, f.Text)
+	}
+	s.Healthy = s.Healthy && len(s.Problems) == 0
 }
 
 func (p PodStatus) unchecked() bool { return errors.As(p.err, new(unchecked)) }
@@ -207,6 +246,7 @@ func (s *Status) joinAddresses() {
 		} else if !a.Announced && answered[a.Node] {
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but does not announce it yet")
 		} else if !a.Announced {
+			a.Needed = a.Needed && a.Node == "" // its agent may announce it; otherwise the pod has a fault
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but its agent was not asked or has not answered")
 		}
 		s.Addresses = append(s.Addresses, a)

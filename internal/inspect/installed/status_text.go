@@ -59,6 +59,7 @@ func (s Status) text() string {
 	fmt.Fprintf(&b, "%s, %s, agents on %s; API %s\n\n", strings.TrimSpace("minato "+strings.Join(s.versions(), " and ")),
 		plural.Of(len(pods), "pod"), plural.Of(len(nodesOf(pods)), "node"), s.API)
 	s.writePods(&b)
+	_ = report.WriteJobs(&b, s.Jobs) // a buffer takes everything
 	if len(s.Addresses) > 0 {
 		b.WriteString("\n")
 		t := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
@@ -68,7 +69,7 @@ func (s Status) text() string {
 		}
 		t.Flush()
 	}
-	_ = report.WriteSessions(&b, s.Sessions) // a buffer takes everything
+	_ = report.WriteSessions(&b, s.Sessions)
 	if len(s.Problems)+len(s.Warnings)+len(s.NotChecked) > 0 {
 		b.WriteString("\n")
 	}

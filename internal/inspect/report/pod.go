@@ -39,6 +39,8 @@ type Pod struct {
 	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"`
 	// Addresses are the load balancer addresses for which the node is chosen. The leader also lists all others.
 	Addresses []Address `json:"addresses,omitempty"`
+	// Allocation is set only by the leader.
+	Allocation Allocation `json:"allocation,omitzero"`
 	// Sessions are the node's BGP sessions.
 	Sessions []status.Session `json:"sessions,omitempty"`
 }
@@ -99,6 +101,9 @@ type Address struct {
 	Services  []string   `json:"services"`
 	Node      string     `json:"node,omitempty"` // that is chosen to announce it
 	Announced bool       `json:"announced"`      // as the agent of that node says
+	// Needed says that it is minato's to announce, and has endpoints. Unadvertised says that no advertisement selects it.
+	Needed       bool `json:"needed,omitempty"`
+	Unadvertised bool `json:"unadvertised,omitempty"`
 	// Reason says why the address is not announced, or why clients may not reach it although it is.
 	Reason string `json:"reason,omitempty"`
 	// BGP is set if the address is meant to be advertised by BGP. Only the leader reports it.

@@ -19,10 +19,14 @@ const (
 	Key       = "ClusterConfiguration"
 )
 
-// Config is the part of a ClusterConfiguration that matters for the add-ons.
+// Config is the part of a ClusterConfiguration that matters for the add-ons and for minato's values.
 type Config struct {
 	APIVersion string `yaml:"apiVersion"`
 	DNS, Proxy struct{ Disabled bool }
+	Networking struct {
+		DNSDomain string `yaml:"dnsDomain"`
+		PodSubnet string `yaml:"podSubnet"`
+	}
 }
 
 // Parse reads a ClusterConfiguration.

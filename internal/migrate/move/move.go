@@ -137,7 +137,8 @@ func (m *mover) preflight(ctx context.Context, components []survey.Component) (p
 		case m.Direction == Revert || f.Level == survey.Note || f.Topic == survey.TopicUnfinished:
 		case f.Component != survey.All && !slices.Contains(components, f.Component):
 		case f.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, f.Class):
-		case f.Topic == survey.TopicPods: // the kubelet tries again, and the switch waits for the pods
+		case f.Topic == survey.TopicPods, // the kubelet tries again, and the switch waits for the pods
+			f.Topic == survey.TopicUnserved: // the switch may be the cure
 			m.say("warning: %s", f)
 		case f.Level == survey.Blocks && !m.Force:
 			blockers = append(blockers, fmt.Sprintf("  %s: %s", f.Component, f))

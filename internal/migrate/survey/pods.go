@@ -1,12 +1,15 @@
 package survey
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/inspect/report"
 )
 
 // TopicPods is the topic of findings about pods of minato that cannot start.
@@ -71,4 +74,52 @@ func (c *Cluster) AgentNeverStarted(node string) bool {
 		slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
 			return pods[0].CreationTimestamp.Sub(d.CreationTimestamp.Time).Abs() < time.Minute
 		})
+}
+
+// ownDeployments returns the Deployments of minato.
+func ownDeployments(c *Cluster) []*appsv1.Deployment {
+	all := c.ingressDeployments()
+	if d := c.MinatoDNS(); d != nil {
+		all = append(all, d)
+	}
+	return all
+}
+
+// lacksPods reports whether a DaemonSet has not created all pods of its template.
+func lacksPods(d *appsv1.DaemonSet) bool {
+	return !Stopped(d) && d.Status.UpdatedNumberScheduled < max(1, d.Status.DesiredNumberScheduled)
+}
+
+// refusal is a workload of minato whose pods the API refuses to create.
+type refusal struct {
+	component Component
+	report.Fault
+}
+
+// refusedPods finds these workloads. They have no pod that could show the cause.
+func refusedPods(c *Cluster) (all []refusal) {
+	for _, d := range c.Agents() {
+		events := where(c.Refusals, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
+		if lacksPods(d) && len(events) > 0 {
+			last := slices.MaxFunc(events, func(a, b *corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
+			all = append(all, refusal{Proxy, report.Fault{
+				Text: "the API refuses the pods of DaemonSet " + nameOf(d) + ": " + last.Message, Advice: admit(d.Namespace)}})
+		}
+	}
+	for _, d := range ownDeployments(c) {
+		component := map[string]Component{DNSName: DNS, ingressName: Ingress}[d.Spec.Template.Labels[NameLabel]]
+		for _, condition := range d.Status.Conditions {
+			if condition.Type == appsv1.DeploymentReplicaFailure && condition.Status == corev1.ConditionTrue {
+				all = append(all, refusal{cmp.Or(component, LoadBalancer), report.Fault{
+					Text:   "the API refuses the pods of Deployment " + nameOf(d) + ": " + condition.Message,
+					Advice: admit(d.Namespace)}})
+			}
+		}
+	}
+	return all
+}
+
+func admit(namespace string) string {
+	return "change the quota or the policy; for Pod Security, run `kubectl label --overwrite namespace " + namespace +
+		" pod-security.kubernetes.io/enforce=privileged`"
 }

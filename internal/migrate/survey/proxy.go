@@ -108,6 +108,17 @@ func daemonSetState(d *appsv1.DaemonSet) string {
 	return readiness(d)
 }
 
+// checkKubeProxyAlert finds the Service by which kube-prometheus-stack reads kube-proxy.
+func checkKubeProxyAlert(c *checker) {
+	for _, s := range c.Services {
+		if s.Namespace == System && s.Labels["jobLabel"] == "kube-proxy" {
+			c.add(Differs, Proxy, "alert", "Prometheus reads kube-proxy through Service "+nameOf(&s)+
+				", so the alert KubeProxyDown fires without it", "set kubeProxy.enabled=false in the values of "+
+				"kube-prometheus-stack, and monitoring.monitors=true and monitoring.alerts=true in those of minato")
+		}
+	}
+}
+
 // checkProxyPod reports the settings of a kube-proxy in a pod, and returns its mode.
 func checkProxyPod(c *checker, namespace string, pod *corev1.PodSpec) string {
 	container := containerOf(pod, "kube-proxy")
@@ -198,20 +209,36 @@ func checkProxyAddresses(c *checker, s proxySettings, followed bool) (reported [
 	return reported
 }
 
-// checkOtherProxies finds pod networks that translate Services themselves. minato would never see those packets.
+// otherProxy is a pod network that translates Services itself, because of a setting. minato would never see those
+// packets.
+type otherProxy struct {
+	name, setting string
+	pods          *appsv1.DaemonSet
+}
+
 func checkOtherProxies(c *checker) {
-	replaces := func(name string, d *appsv1.DaemonSet, setting string) {
-		c.program(Proxy, name, "DaemonSet "+nameOf(d), readiness(d))
-		c.add(Blocks, Proxy, "other-proxy", name+" forwards Services itself ("+setting+")",
+	others := otherProxies(c.Cluster)
+	for _, o := range others {
+		c.program(Proxy, o.name, "DaemonSet "+nameOf(o.pods), readiness(o.pods))
+		c.add(Blocks, Proxy, "other-proxy", o.name+" forwards Services itself ("+o.setting+")",
 			"keep it, and install minato without the component proxy")
+	}
+	for _, d := range c.running("cilium-agent") {
+		if !slices.ContainsFunc(others, func(o otherProxy) bool { return o.pods == d }) {
+			c.add(Differs, Proxy, "cilium", "Cilium translates connections from pods to ClusterIPs itself, "+
+				"so minato gets only the other ones", "")
+		}
+	}
+}
+
+func otherProxies(c *Cluster) (all []otherProxy) {
+	replaces := func(name string, d *appsv1.DaemonSet, setting string) {
+		all = append(all, otherProxy{name, setting, d})
 	}
 	for _, d := range c.running("cilium-agent") {
 		mode := c.ConfigMaps.Data(d.Namespace, "cilium-config")["kube-proxy-replacement"]
 		if slices.Contains([]string{"true", "strict", "probe"}, strings.ToLower(strings.TrimSpace(mode))) {
 			replaces("Cilium", d, "kube-proxy-replacement: "+mode)
-		} else {
-			c.add(Differs, Proxy, "cilium", "Cilium translates connections from pods to ClusterIPs itself, "+
-				"so minato gets only the other ones", "")
 		}
 	}
 	for _, d := range c.running("calico-node") {
@@ -236,6 +263,7 @@ func checkOtherProxies(c *checker) {
 	for _, d := range where(c.DaemonSets, func(d *appsv1.DaemonSet) bool { return d.Name == "ovnkube-node" }) {
 		replaces("OVN-Kubernetes", d, "always")
 	}
+	return all
 }
 
 // calicoBPF returns the setting that turns on Calico's eBPF mode, or "".

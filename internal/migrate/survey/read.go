@@ -12,6 +12,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -38,11 +39,14 @@ type Cluster struct {
 	MinatoPods Pods
 	Policies   []networkingv1.NetworkPolicy
 	Ingresses  []networkingv1.Ingress
+	Classes    []networkingv1.IngressClass
+	DNSSlices  []discoveryv1.EndpointSlice    // of kube-system; nil if they were not read
+	Refusals   []corev1.Event                 // that say why pods of the agents were not created
 	Budgets    []policyv1.PodDisruptionBudget // of kube-system
 	ConfigMaps ConfigMaps
 	Custom     Custom
 	Outlooks   map[string]*Outlook // by the class of a take-over that is pending
-	Balancing  *model.Snapshot     // see ReadBalancing; nil without MetalLB
+	Balancing  *model.Snapshot     // see ReadBalancing; nil without MetalLB and without pools
 	Unread     []error             // about objects that the account may not read
 }
 
@@ -68,6 +72,7 @@ const (
 	bgpStatuses         = "servicebgpstatuses.metallb.io"
 	frrConfigurations   = "frrconfigurations.frrk8s.metallb.io"
 	felixConfigurations = "felixconfigurations.crd.projectcalico.org"
+	calicoBGP           = "bgpconfigurations.crd.projectcalico.org"
 	calicoInstallations = "installations.operator.tigera.io"
 	calicoPolicies      = "networkpolicies.crd.projectcalico.org"
 	calicoGlobal        = "globalnetworkpolicies.crd.projectcalico.org"
@@ -80,7 +85,7 @@ const PeersResource = "bgppeers.metallb.io"
 
 // CustomResources lists the kinds of other projects that Read asks for.
 func CustomResources() []schema.GroupVersionResource {
-	all := checkedResources()
+	all := append(jobResources(), checkedResources()...)
 	for _, in := range source.DefaultInputs() {
 		for _, version := range in.Versions {
 			if in.Group == source.MetalLBGroup {
@@ -91,13 +96,19 @@ func CustomResources() []schema.GroupVersionResource {
 	return all
 }
 
-func checkedResources() (all []schema.GroupVersionResource) {
-	for _, kind := range [][2]string{
-		{metalLBPools, "v1beta1"}, {frrConfigurations, "v1beta1"}, {felixConfigurations, "v1"},
-		{calicoInstallations, "v1"}, {calicoPolicies, "v1"}, {calicoGlobal, "v1"}, {ciliumPolicies, "v2"},
-		{ciliumGlobal, "v2"}, {layer2Statuses, "v1beta1"}, {bgpStatuses, "v1beta1"},
-	} {
-		all = append(all, schema.ParseGroupResource(kind[0]).WithVersion(kind[1]))
+// jobResources say who serves the jobs, and checkedResources only matter for a move.
+func jobResources() []schema.GroupVersionResource {
+	return append(inVersion("v1beta1", metalLBPools), inVersion("v1", felixConfigurations, calicoInstallations, calicoBGP)...)
+}
+
+func checkedResources() []schema.GroupVersionResource {
+	return slices.Concat(inVersion("v1beta1", frrConfigurations, layer2Statuses, bgpStatuses),
+		inVersion("v1", calicoPolicies, calicoGlobal), inVersion("v2", ciliumPolicies, ciliumGlobal))
+}
+
+func inVersion(version string, resources ...string) (all []schema.GroupVersionResource) {
+	for _, resource := range resources {
+		all = append(all, schema.ParseGroupResource(resource).WithVersion(version))
 	}
 	return all
 }
@@ -105,6 +116,37 @@ func checkedResources() (all []schema.GroupVersionResource) {
 // Read reads a cluster. It fails without the Nodes, Services and workloads; other objects that it cannot read are in
 // Unread.
 func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
+	c, err := readJobs(ctx, client)
+	if err != nil {
+		return nil, err
+	}
+	all := metav1.ListOptions{}
+	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, all); c.found("NetworkPolicies", err) {
+		c.Policies = list.Items
+	}
+	if list, err := client.PolicyV1().PodDisruptionBudgets(System).List(ctx, all); c.found("disruption budgets", err) {
+		c.Budgets = list.Items
+	}
+	c.readCustom(ctx, client, checkedResources())
+	if len(c.ownSpeakers()) > 0 {
+		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtras)
+	}
+	if len(c.ownSpeakers()) > 0 || c.AgentsBalance() && c.hasPools() {
+		if s, err := c.ReadBalancing(ctx, client); c.found("MetalLB's configuration", err) {
+			c.Balancing = s
+		}
+	}
+	c.Outlooks = map[string]*Outlook{}
+	for _, t := range c.TakeOvers() {
+		if t.pending() {
+			c.Outlooks[t.Class] = c.readOutlook(ctx, client, t)
+		}
+	}
+	return c, ctx.Err()
+}
+
+// readJobs reads only the objects that say who serves the jobs.
+func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	all := metav1.ListOptions{}
 	nodes, err := client.CoreV1().Nodes().List(ctx, all)
 	if err != nil && !apierrors.IsForbidden(err) {
@@ -121,18 +163,25 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 		Workloads: Workloads{sets.Items, deployments.Items}, Nodes: nodes.Items, Services: services.Items,
 		SystemPods: pods.Items, ConfigMaps: ConfigMaps{}, Custom: Custom{},
 	}
-	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, all); c.found("NetworkPolicies", err) {
-		c.Policies = list.Items
-	}
 	if list, err := client.NetworkingV1().Ingresses("").List(ctx, all); c.found("Ingresses", err) {
 		c.Ingresses = list.Items
 	}
-	if list, err := client.PolicyV1().PodDisruptionBudgets(System).List(ctx, all); c.found("disruption budgets", err) {
-		c.Budgets = list.Items
+	if list, err := client.NetworkingV1().IngressClasses().List(ctx, all); c.found("IngressClasses", err) {
+		c.Classes = list.Items
+	}
+	if list, err := client.DiscoveryV1().EndpointSlices(System).List(ctx, all); c.found("the endpoints of DNS", err) {
+		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, list.Items...)
 	}
 	namespaces := []string{System}
 	for _, d := range c.Agents() {
 		namespaces = append(namespaces, d.Namespace)
+		if !lacksPods(d) {
+			continue
+		}
+		refusals := metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + d.Name}
+		if list, err := client.CoreV1().Events(d.Namespace).List(ctx, refusals); c.found("the agents' Events", err) {
+			c.Refusals = append(c.Refusals, list.Items...)
+		}
 	}
 	own := metav1.ListOptions{LabelSelector: NameLabel + " in (" + AgentName + "," + DNSName + "," + ingressName + ")"}
 	for _, namespace := range slices.Compact(namespaces) {
@@ -140,37 +189,32 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 			c.MinatoPods = append(c.MinatoPods, list.Items...)
 		}
 	}
-	readConfigMap := func(namespace, name string) {
-		m, err := client.CoreV1().ConfigMaps(namespace).Get(ctx, name, metav1.GetOptions{})
-		if c.found("ConfigMap "+namespace+"/"+name, err) {
-			c.ConfigMaps[namespace+"/"+name] = m
-		}
-	}
 	for _, at := range c.wantedConfigMaps() {
-		readConfigMap(at[0], at[1])
+		c.readConfigMap(ctx, client, at[0], at[1])
 	}
-	readConfigMap(c.PoolNamespace(), source.PoolConfigName) // the agents' ConfigMap names the namespace
-	for _, kind := range checkedResources() {
-		name := kind.GroupResource().String()
-		if custom := kube.Custom(client); custom != nil {
-			if list, err := custom.Resource(kind).List(ctx, all); c.found(name, err) {
-				c.Custom[name] = list.Items
-			}
-		}
-	}
-	if len(c.ownSpeakers()) > 0 {
-		readConfigMap(c.PoolNamespace(), frrExtras)
-		if s, err := c.ReadBalancing(ctx, client); c.found("MetalLB's configuration", err) {
-			c.Balancing = s
-		}
-	}
-	c.Outlooks = map[string]*Outlook{}
-	for _, t := range c.TakeOvers() {
-		if t.pending() {
-			c.Outlooks[t.Class] = c.readOutlook(ctx, client, t)
-		}
-	}
+	c.readConfigMap(ctx, client, c.PoolNamespace(), source.PoolConfigName) // the agents' ConfigMap names the namespace
+	c.readCustom(ctx, client, jobResources())
 	return c, ctx.Err()
+}
+
+func (c *Cluster) readConfigMap(ctx context.Context, client kubernetes.Interface, namespace, name string) {
+	m, err := client.CoreV1().ConfigMaps(namespace).Get(ctx, name, metav1.GetOptions{})
+	if c.found("ConfigMap "+namespace+"/"+name, err) {
+		c.ConfigMaps[namespace+"/"+name] = m
+	}
+}
+
+func (c *Cluster) readCustom(ctx context.Context, client kubernetes.Interface, kinds []schema.GroupVersionResource) {
+	custom := kube.Custom(client)
+	if custom == nil {
+		return
+	}
+	for _, kind := range kinds {
+		name := kind.GroupResource().String()
+		if list, err := custom.Resource(kind).List(ctx, metav1.ListOptions{}); c.found(name, err) {
+			c.Custom[name] = list.Items
+		}
+	}
 }
 
 // found reports whether a request has brought objects, and records an error other than their absence.
@@ -185,7 +229,7 @@ func (c *Cluster) found(what string, err error) bool {
 func (c *Cluster) wantedConfigMaps() [][2]string {
 	all := [][2]string{
 		{System, kubeadm.ConfigMap}, {System, source.DNSConfigName}, {System, source.DNSConfigCustomName},
-		{System, Journal},
+		{System, Journal}, {System, "kube-proxy"},
 	}
 	add := func(namespace, name string) {
 		if at := [2]string{namespace, name}; !slices.Contains(all, at) {
@@ -198,6 +242,9 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 		}
 	}
 	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.running("antrea-agent")) {
+		mounted(d.Namespace, &d.Spec.Template.Spec)
+	}
+	if d := c.MinatoDNS(); d != nil {
 		mounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 	for _, d := range slices.Concat(c.CoreDNS(), c.ingressDeployments()) {

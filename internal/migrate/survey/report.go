@@ -2,12 +2,14 @@ package survey
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"text/tabwriter"
 
+	"minato/internal/inspect/report"
 	"minato/internal/text/plural"
 )
 
@@ -40,6 +42,7 @@ type Report struct {
 	Version      string       `json:"version"` // of the first kubelet
 	Nodes        int          `json:"nodes"`
 	Programs     []Program    `json:"programs"`
+	Jobs         []report.Job `json:"jobs"`
 	Findings     []Finding    `json:"findings"`
 	Blocked      []Component  `json:"blocked"`
 	Next         string       `json:"next,omitempty"` // the command to run now
@@ -82,7 +85,8 @@ func Check(cluster *Cluster) Report {
 	}
 	for _, check := range []func(checker *checker){
 		checkKubeProxy, checkOtherProxies, checkNodes, checkDNS, checkCorefile, checkLoadBalancers, checkAllocation,
-		checkBalancerSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
+		checkBalancerSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato, checkKubeProxyAlert,
+		checkJobs,
 	} {
 		check(&c)
 	}
@@ -133,6 +137,9 @@ func (r Report) WriteText(out io.Writer) error {
 	fmt.Fprintln(w, "COMPONENT\tPROGRAM\tOBJECT\tSTATE")
 	for _, p := range r.Programs {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Component, p.Name, cmp.Or(p.Object, "-"), p.State)
+	}
+	if err := errors.Join(w.Flush(), report.WriteJobs(out, r.Jobs)); err != nil {
+		return err
 	}
 	fmt.Fprintln(w)
 	for _, f := range r.Findings {

@@ -251,6 +251,12 @@ proxy       kube-proxy   DaemonSet kube-system/kube-proxy   1 of 1 ready, mode n
 proxy       Cilium       DaemonSet net/cilium               0 of 0 ready
 dns         CoreDNS      Deployment kube-system/coredns     2 of 2 ready
 
+JOB            SERVED BY            STATE
+proxy          Cilium, kube-proxy   ok
+dns            CoreDNS              ok
+loadbalancer   -                    ok; not needed
+ingress        -                    ok; not needed
+
 blocks   proxy: Cilium forwards Services itself (kube-proxy-replacement: true)
          -> keep it, and install minato without the component proxy
 note `

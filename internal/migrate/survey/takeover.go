@@ -36,6 +36,7 @@ type Controller struct {
 	Template      *corev1.PodTemplateSpec
 	Flags         nginx.Flags
 	Stopped       bool
+	ready         bool // it has a ready pod
 	container     *corev1.Container
 }
 
@@ -44,19 +45,19 @@ func (c *Cluster) controllers() []*Controller { return c.controllersWith(c.Confi
 
 // controllersWith takes the ConfigMaps with the variables of their flags from data.
 func (w *Workloads) controllersWith(data func(namespace, name string) map[string]string) (all []*Controller) {
-	add := func(o metav1.Object, selector *metav1.LabelSelector, t *corev1.PodTemplateSpec, stopped bool) {
+	add := func(o metav1.Object, selector *metav1.LabelSelector, t *corev1.PodTemplateSpec, stopped, ready bool) {
 		if p := installation.FindProgram(&t.Spec); p != nil {
 			flags := p.Flags(o.GetNamespace(), func(name string) map[string]string { return data(o.GetNamespace(), name) })
-			all = append(all, &Controller{o, selector, t, flags, stopped, p.Container})
+			all = append(all, &Controller{o, selector, t, flags, stopped, ready, p.Container})
 		}
 	}
 	for i := range w.Deployments {
 		d := &w.Deployments[i]
-		add(d, d.Spec.Selector, &d.Spec.Template, Replicas(d) == 0)
+		add(d, d.Spec.Selector, &d.Spec.Template, Replicas(d) == 0, hasReadyPod(d))
 	}
 	for i := range w.DaemonSets {
 		d := &w.DaemonSets[i]
-		add(d, d.Spec.Selector, &d.Spec.Template, Stopped(d))
+		add(d, d.Spec.Selector, &d.Spec.Template, Stopped(d), d.Status.NumberReady > 0)
 	}
 	return all
 }
@@ -107,8 +108,8 @@ func (w *Workloads) ingressDeployments() []*appsv1.Deployment {
 	})
 }
 
-// policyOf returns the settings of Ingress pods. The pods themselves report invalid ones.
-func (m ConfigMaps) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
+// policyOf returns the settings of HTTP proxies. The pods themselves report invalid ones.
+func (m ConfigMaps) policyOf(namespace string, pod *corev1.PodSpec) (p model.IngressPolicy) {
 	boolean := func(field *bool) func(string) error {
 		return func(v string) (err error) { *field, err = strconv.ParseBool(v); return err }
 	}
@@ -118,7 +119,7 @@ func (m ConfigMaps) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
 		"share-hosts": boolean(&p.ShareHosts), "ssl-passthrough": boolean(&p.SSLPassthrough),
 		"disable-svc-external-name": boolean(&p.NoExternalNames),
 	} {
-		for _, value := range m.setting(d.Namespace, &d.Spec.Template.Spec, key) {
+		for _, value := range m.setting(namespace, pod, key) {
 			_ = add(value)
 		}
 	}
@@ -129,7 +130,8 @@ func (m ConfigMaps) policyOf(d *appsv1.Deployment) (p model.IngressPolicy) {
 func (c *Cluster) TakeOvers() (all []*TakeOver) {
 	byClass, controllers := map[string]*TakeOver{}, c.controllers()
 	for _, d := range c.ingressDeployments() {
-		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Pods: d, policy: c.ConfigMaps.policyOf(d)}
+		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Pods: d,
+			policy: c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec)}
 		if len(t.policy.TakenOver()) == 0 {
 			continue
 		}

@@ -2,8 +2,6 @@ package podcontrol
 
 import (
 	"cmp"
-	"fmt"
-	"net/netip"
 	"strings"
 	"syscall"
 	"time"
@@ -63,7 +61,8 @@ func (p *Process) report() report.Pod {
 	}
 	r.Addresses, r.Sessions = p.addresses(), p.Board.Sessions()
 	if r.Leader && r.Does(report.LoadBalancer) {
-		r.Addresses = withPlan(r.Addresses, announce.New(s))
+		plan := announce.New(s)
+		r.Addresses, r.Allocation = report.WithPlan(r.Addresses, plan), report.AllocationOf(s, plan)
 	}
 	return r
 }
@@ -87,63 +86,7 @@ func isLeaderWork(component string) bool {
 func (p *Process) addresses() (rows []report.Address) {
 	for _, a := range p.Node.Announced() {
 		rows = append(rows, report.Address{Address: a.Addr, Services: model.Strings(a.Services), Node: p.Node.Name(),
-			Announced: a.Problem == "", Reason: cmp.Or(a.Problem, a.Warning)})
+			Needed: true, Announced: a.Problem == "", Reason: cmp.Or(a.Problem, a.Warning)})
 	}
 	return rows
-}
-
-// withPlan adds all other addresses to the node's own, and the nodes that advertise each one by BGP.
-func withPlan(rows []report.Address, plan *announce.Plan) []report.Address {
-	own := map[netip.Addr]bool{}
-	for i, row := range rows {
-		own[row.Address], rows[i].BGP = true, routing(plan.Of(row.Address))
-	}
-	for _, a := range plan.Announcements() {
-		if own[a.Addr] {
-			continue
-		}
-		row := report.Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
-		switch {
-		case a.Why != 0:
-			row.Reason = a.Why.String()
-		case !a.Layer2(): // for older clients, which do not read row.BGP
-			row.Announced, row.Reason = row.BGP.Reason == "", row.BGP.Reason
-		case a.Node == "":
-			row.Reason = whyNone(a.LeftOut())
-		}
-		rows = append(rows, row)
-	}
-	return rows
-}
-
-// listedEntries is the most nodes that a report names for one address.
-const listedEntries = 6
-
-// routing returns nil unless an address is advertised by BGP. a may be nil.
-func routing(a *announce.Announcement) *report.Routing {
-	if a == nil || !a.Routed() {
-		return nil
-	}
-	entries, leftOut := a.Entries()
-	r := &report.Routing{Only: !a.Layer2(), More: max(0, len(entries)-listedEntries)}
-	for _, e := range entries[:len(entries)-r.More] {
-		r.Entries = append(r.Entries, report.Entry{Node: e.Node, Peers: e.Peers})
-	}
-	if len(entries) == 0 {
-		r.Reason = whyNone(leftOut)
-	}
-	return r
-}
-
-// whyNone gives the reasons of the first nodes that do not announce an address.
-func whyNone(left []announce.LeftOut) string {
-	const named = 3
-	var reasons []string
-	for _, l := range left[:min(len(left), named)] {
-		reasons = append(reasons, l.String())
-	}
-	if len(left) > named {
-		reasons = append(reasons, fmt.Sprintf("`minato show announcements` has %d more", len(left)-named))
-	}
-	return strings.Join(reasons, "; ")
 }

@@ -13,7 +13,7 @@ spec:
     metadata: {labels: {app: metallb, component: speaker}}
     spec:
       containers: [{name: speaker, env: [{name: METALLB_ML_LABELS, value: x}, {name: METALLB_BGP_TYPE, value: native}]}]
-status: {currentNumberScheduled: 1}
+status: {currentNumberScheduled: 1, numberReady: 1}
 ---
 apiVersion: apps/v1
 kind: Deployment

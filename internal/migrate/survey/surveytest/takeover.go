@@ -26,6 +26,7 @@ spec:
           --tcp-services-configmap=edge/missing, --publish-service=$(POD_NAMESPACE)/controller]
         ports: [{name: http, containerPort: 80}, {name: https, containerPort: 443}, {name: 22-tcp, containerPort: 22},
           {name: webhook, containerPort: 8443}]
+status: {readyReplicas: 2}
 ---
 apiVersion: v1
 kind: Service

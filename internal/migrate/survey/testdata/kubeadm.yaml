@@ -61,3 +61,13 @@ apiVersion: v1
 kind: Service
 metadata: {name: kube-dns, namespace: kube-system}
 spec: {selector: {k8s-app: kube-dns}, ports: [{port: 53, protocol: UDP, targetPort: 53}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: kube-dns-1, namespace: kube-system, labels: {kubernetes.io/service-name: kube-dns}}
+endpoints: [{conditions: {ready: true}, targetRef: {name: server-1}}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: server-1, namespace: kube-system, labels: {a: b}}
+spec: {containers: [{image: coredns}]}

@@ -1,11 +1,10 @@
-package podcontrol
+package report
 
 import (
 	"fmt"
 	"net/netip"
 	"testing"
 
-	"minato/internal/inspect/report"
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/model"
 )
@@ -18,7 +17,7 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 		nodes int
 		peers []model.BGPPeer
 		onLAN []model.Advertisement
-		own   []report.Address
+		own   []Address
 		want  string
 	}{
 		"only BGP":   {nodes: 1, peers: peers, want: `"" true "", only true, 1+0 nodes ""`},
@@ -27,7 +26,7 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 		"both ways": {nodes: 1, peers: peers, onLAN: []model.Advertisement{{}},
 			want: `"n0" false "", only false, 1+0 nodes ""`},
 		"both ways, by the leader": {nodes: 1, peers: peers, onLAN: []model.Advertisement{{}},
-			own:  []report.Address{{Address: addr, Node: "n0", Announced: true}},
+			own:  []Address{{Address: addr, Node: "n0", Announced: true}},
 			want: `"n0" true "", only false, 1+0 nodes ""`},
 	} {
 		s := model.Empty().With(func(e *model.Edit) {
@@ -43,7 +42,7 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 				Ranges: []model.AddrRange{{First: addr, Last: addr}}, Advertisements: tt.onLAN,
 				BGP: []model.BGPAdvertisement{{Length4: 32}}}}})
 		})
-		rows := withPlan(tt.own, announce.New(s))
+		rows := WithPlan(tt.own, announce.New(s))
 		if len(rows) != 1 || rows[0].BGP == nil {
 			t.Fatalf("%s: %+v", name, rows)
 		}

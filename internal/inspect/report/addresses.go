@@ -1,0 +1,126 @@
+package report
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/model"
+)
+
+// WithPlan adds all other addresses to the node's own, and the nodes that advertise each one by BGP.
+func WithPlan(rows []Address, plan *announce.Plan) []Address {
+	own := map[netip.Addr]bool{}
+	for i, row := range rows {
+		own[row.Address], rows[i].BGP = true, routing(plan.Of(row.Address))
+	}
+	for _, a := range plan.Announcements() {
+		if own[a.Addr] {
+			continue
+		}
+		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
+		row.Needed, row.Unadvertised = a.Why == 0, a.Why == announce.Unadvertised
+		switch {
+		case a.Why != 0:
+			row.Reason = a.Why.String()
+		case !a.Layer2(): // for older clients, which do not read row.BGP
+			row.Announced, row.Reason = row.BGP.Reason == "", row.BGP.Reason
+		case a.Node == "":
+			row.Reason = whyNone(a.LeftOut())
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// listedEntries is the most nodes that a report names for one address.
+const listedEntries = 6
+
+// routing returns nil unless an address is advertised by BGP. a may be nil.
+func routing(a *announce.Announcement) *Routing {
+	if a == nil || !a.Routed() {
+		return nil
+	}
+	entries, leftOut := a.Entries()
+	r := &Routing{Only: !a.Layer2(), More: max(0, len(entries)-listedEntries)}
+	for _, e := range entries[:len(entries)-r.More] {
+		r.Entries = append(r.Entries, Entry{Node: e.Node, Peers: e.Peers})
+	}
+	if len(entries) == 0 {
+		r.Reason = whyNone(leftOut)
+	}
+	return r
+}
+
+// whyNone gives the reasons of the first nodes that do not announce an address.
+func whyNone(left []announce.LeftOut) string {
+	const named = 3
+	var reasons []string
+	for _, l := range left[:min(len(left), named)] {
+		reasons = append(reasons, l.String())
+	}
+	if len(left) > named {
+		reasons = append(reasons, fmt.Sprintf("`minato show announcements` has %d more", len(left)-named))
+	}
+	return strings.Join(reasons, "; ")
+}
+
+// AsPlanned lists all addresses as they are if every node does what is planned for it.
+func AsPlanned(plan *announce.Plan) []Address {
+	rows := WithPlan(nil, plan)
+	for i := range rows {
+		row := &rows[i]
+		if row.Announced = row.Announced || row.Node != ""; row.BGP != nil {
+			row.BGP.Advertised = len(row.BGP.Entries) > 0
+		}
+	}
+	return rows
+}
+
+// Unreachable reports whether the clients of an address find no node, although minato should lead them to one.
+func (a Address) Unreachable() bool {
+	return a.Needed && !a.Announced && (a.BGP == nil || !a.BGP.Advertised)
+}
+
+// Allocation says how full the pools are.
+type Allocation struct {
+	Pools   []Pool `json:"pools,omitempty"`
+	Waiting int    `json:"waiting,omitempty"` // Services without an address
+	First   string `json:"first,omitempty"`   // of these
+}
+
+// Pool is the addresses of one IP family in a pool.
+type Pool struct {
+	Name string `json:"name"`
+	IPv6 bool   `json:"ipv6,omitempty"`
+	Size int64  `json:"size"`
+	Used int64  `json:"used"`
+}
+
+// AllocationOf counts the addresses of a snapshot with its plan. It is empty while minato gives none.
+func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
+	l := s.LoadBalancing
+	if l == nil || l.Elsewhere != "" || len(l.Pools) == 0 {
+		return a
+	}
+	used := map[Pool]int64{}
+	for _, given := range plan.Announcements() {
+		used[Pool{Name: given.Pool, IPv6: given.Addr.Is6()}]++
+	}
+	for _, p := range l.Pools {
+		for _, ipv6 := range []bool{false, true} {
+			if key := (Pool{Name: p.Name, IPv6: ipv6}); !p.Replaced && p.HasFamily(ipv6) {
+				a.Pools = append(a.Pools, Pool{p.Name, ipv6, p.Size(ipv6), used[key]})
+			}
+		}
+	}
+	for svc := range s.Services() {
+		if l.Serves(svc) && !l.Foreign(svc) && len(svc.LoadBalancerAddrs) == 0 {
+			if a.Waiting++; a.First == "" {
+				a.First = svc.Name.String()
+			}
+		}
+	}
+	return a
+}

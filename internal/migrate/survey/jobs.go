@@ -1,0 +1,279 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/kubectl/pkg/util/podutils"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/inspect/report"
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/model"
+	"minato/internal/source"
+)
+
+// TopicUnserved is the topic of findings about a job that is needed, and that nobody serves.
+const TopicUnserved = "unserved"
+
+// Overview reads who serves the jobs of a cluster. It knows nothing about single addresses.
+func Overview(ctx context.Context, client kubernetes.Interface) (report.Overview, error) {
+	c, err := readJobs(ctx, client)
+	if err != nil {
+		return report.Overview{}, err
+	}
+	return overviewOf(c), cmp.Or(c.Unread...)
+}
+
+func overviewOf(c *Cluster) report.Overview {
+	o := report.Overview{Installed: len(c.Agents())+len(ownDeployments(c)) > 0, Hints: neededValues(c),
+		Routed: podNetworkRoutes(c)}
+	for _, judge := range []func(*Cluster, *report.Job){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
+		j := report.Job{ServedBy: []string{}}
+		judge(c, &j)
+		o.Jobs = append(o.Jobs, j)
+	}
+	for _, r := range refusedPods(c) {
+		o.Faults = append(o.Faults, r.Fault)
+	}
+	return o
+}
+
+func checkJobs(c *checker) {
+	o := overviewOf(c.Cluster)
+	if s := c.Balancing; s != nil && c.AgentsBalance() && !slices.ContainsFunc(c.speakers(), c.yieldsTo) {
+		plan := announce.New(s)
+		o.AddAddresses(report.AsPlanned(plan), report.AllocationOf(s, plan))
+	}
+	c.report.Jobs = o.Jobs
+	for _, j := range o.Jobs {
+		for _, f := range j.Outages {
+			c.add(Blocks, Component(j.Name), TopicUnserved, f.Text, f.Advice)
+		}
+	}
+	for _, r := range refusedPods(c.Cluster) {
+		c.add(Blocks, r.component, TopicPods, r.Text, r.Advice)
+	}
+	for _, f := range o.Hints {
+		c.add(Differs, All, "values", f.Text, f.Advice)
+	}
+}
+
+func podReady(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && podutils.IsPodReady(p) }
+
+func hasReadyPod(d *appsv1.Deployment) bool {
+	return d.Status.ReadyReplicas+d.Status.AvailableReplicas > 0
+}
+
+// judgeProxy looks for nodes without a proxy. It knows none that runs outside of pods, unless the distribution has it.
+func judgeProxy(c *Cluster, j *report.Job) {
+	j.Name, j.Needed = report.Proxy, true
+	for _, o := range otherProxies(c) {
+		j.Serve(o.name)
+	}
+	if c.BuiltInKubeProxy() {
+		j.Serve("kube-proxy")
+	}
+	everywhere := len(j.ServedBy) > 0
+	kubeProxy, agent := map[string]bool{}, map[string]bool{} // by node
+	for _, p := range where(c.SystemPods, podReady) {
+		kubeProxy[p.Spec.NodeName] = kubeProxy[p.Spec.NodeName] || containerOf(&p.Spec, "kube-proxy") != nil
+	}
+	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsProxy(d) })
+	for _, p := range c.MinatoPods.podsOf(AgentName) {
+		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || len(agents) > 0 && podReady(p)
+	}
+	sets := c.KubeProxies()
+	var bare []string
+	for _, n := range where(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && Ready(n) }) {
+		covers := func(d *appsv1.DaemonSet) bool { // its pods may be in another namespace
+			return !Stopped(d) && Fits(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
+		}
+		old, own := kubeProxy[n.Name] || slices.ContainsFunc(sets, covers), agent[n.Name] || slices.ContainsFunc(agents, covers)
+		if old {
+			j.Serve("kube-proxy")
+		}
+		if own {
+			j.Serve(AgentName)
+		}
+		if !old && !own {
+			bare = append(bare, n.Name)
+		}
+	}
+	if slices.Sort(j.ServedBy); len(bare) > 0 && !everywhere && len(sets)+len(agents)+len(c.StaticKubeProxies()) > 0 {
+		j.Fail("neither kube-proxy nor an agent is ready on "+Some(bare)+", so Services fail there, or lead to old endpoints",
+			"`kubectl describe daemonset` says why; `"+Command("revert", []Component{Proxy}, nil)+"` starts a stopped kube-proxy")
+	}
+}
+
+// judgeDNS goes by the endpoints of the DNS Services, because they decide who gets the queries.
+func judgeDNS(c *Cluster, j *report.Job) {
+	j.Name, j.Needed = report.DNS, true
+	services := c.DNSServices()
+	if len(services) == 0 && c.MinatoDNS() != nil && c.Distribution() != OpenShift {
+		j.Fail("kube-system has no DNS Service, so no pod gets queries",
+			"set dns.clusterIP in the chart's values to the clusterDNS of the kubelets")
+	}
+	for _, s := range services {
+		served := c.DNSSlices == nil // then nothing is known
+		for _, slice := range c.DNSSlices {
+			for _, e := range slice.Endpoints {
+				if slice.Labels[discoveryv1.LabelServiceName] == s.Name &&
+					(ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, false)) {
+					served = true
+					j.Serve(dnsProgram(c, e.TargetRef))
+				}
+			}
+		}
+		if !served {
+			j.Fail("Service "+nameOf(s)+" has no ready endpoint, so nobody answers queries; it selects {"+
+				labels.Set(s.Spec.Selector).String()+"}", dnsAdvice(c))
+		}
+	}
+	slices.Sort(j.ServedBy)
+}
+
+func dnsAdvice(c *Cluster) string {
+	if d := c.MinatoDNS(); d != nil && hasReadyPod(d) {
+		return "the pods of minato-dns are ready; give them the queries with `" + Command("switch", []Component{DNS}, nil) + "`"
+	}
+	return "`kubectl -n kube-system describe deployments` says why; `" + Command("revert", []Component{DNS}, nil) +
+		"` starts a stopped CoreDNS"
+}
+
+// dnsProgram names the program behind an endpoint.
+func dnsProgram(c *Cluster, target *corev1.ObjectReference) string {
+	p := first(c.SystemPods, func(p *corev1.Pod) bool { return target != nil && p.Name == target.Name })
+	switch {
+	case p != nil && strings.HasPrefix(p.Labels[NameLabel], "minato-"):
+		return p.Labels[NameLabel]
+	case p != nil && containerOf(&p.Spec, "coredns") != nil:
+		return "CoreDNS"
+	}
+	return "another server"
+}
+
+// judgeBalancer needs a program only if there are pools and Services for them. Without pools, a cloud may do the job.
+func judgeBalancer(c *Cluster, j *report.Job) {
+	j.Name = report.LoadBalancer
+	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
+	j.Needed = c.hasPools() && slices.ContainsFunc(c.Services, func(o corev1.Service) bool {
+		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && balancing.Serves(&source.Service(&o).Service)
+	})
+	ready := func(d *appsv1.DaemonSet) bool { return !Stopped(d) && d.Status.NumberReady > 0 }
+	yields := slices.ContainsFunc(c.speakers(), c.yieldsTo)
+	if slices.ContainsFunc(c.speakers(), ready) {
+		j.Serve("MetalLB")
+	}
+	if j.Needed && c.AgentsBalance() && slices.ContainsFunc(c.Agents(), ready) &&
+		(!yields || len(where(c.Nodes, TakenOver)) > 0) {
+		j.Serve(AgentName)
+	}
+	if j.Needed && len(j.ServedBy) == 0 && (len(c.speakers()) > 0 || c.AgentsBalance()) {
+		j.Fail("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
+			"`kubectl describe daemonset` says why. The agents leave the addresses alone while MetalLB has pods")
+	}
+}
+
+// podNetworkRoutes reports whether Calico or kube-router is set up to advertise load balancer addresses.
+func podNetworkRoutes(c *Cluster) bool {
+	return slices.ContainsFunc(c.Custom[calicoBGP], func(o unstructured.Unstructured) bool {
+		ranges, _, _ := unstructured.NestedSlice(o.Object, "spec", "serviceLoadBalancerIPs")
+		return len(ranges) > 0
+	}) || slices.ContainsFunc(c.running("kube-router"), func(d *appsv1.DaemonSet) bool {
+		on, _ := Flag(containerOf(&d.Spec.Template.Spec, "kube-router"), "advertise-loadbalancer-ip")
+		return on == "true"
+	})
+}
+
+// judgeIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
+func judgeIngress(c *Cluster, j *report.Job) {
+	j.Name = report.Ingress
+	ready := readyClasses(c)
+	for _, class := range usedClasses(c) {
+		programs, known := ready[class]
+		for _, name := range programs {
+			j.Serve(name)
+		}
+		if j.Needed = true; known && len(programs) == 0 {
+			j.Fail(fmt.Sprintf("class %s has Ingresses or Gateways, but no proxy is ready for it", class),
+				"`kubectl describe` of its pods says why; minato serves the classes in ingress.classes of the chart's values")
+		}
+	}
+	slices.Sort(j.ServedBy)
+}
+
+// usedClasses lists the classes of all Ingresses, and of minato's Gateways.
+func usedClasses(c *Cluster) []string {
+	byDefault := first(c.Classes, func(o *networkingv1.IngressClass) bool {
+		return o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
+	})
+	used := map[string]bool{}
+	for i := range c.Ingresses {
+		if class := source.ClassOf(&c.Ingresses[i]); class == "" && byDefault != nil {
+			used[byDefault.Name] = true
+		} else {
+			used[class] = true
+		}
+	}
+	for _, s := range c.Services {
+		if s.Labels["app.kubernetes.io/managed-by"] == model.GatewayManager {
+			used[s.Labels["gateway.networking.k8s.io/gateway-class-name"]] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(used))
+}
+
+// readyClasses returns the programs that are ready for each class whose programs are known.
+func readyClasses(c *Cluster) map[string][]string {
+	all := map[string][]string{}
+	add := func(class, program string, ready bool) {
+		programs := all[class]
+		if ready {
+			programs = append(programs, program)
+		}
+		all[class] = programs
+	}
+	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !slices.Contains(c.Components(d), Ingress) })
+	agentsReady := slices.ContainsFunc(agents, func(d *appsv1.DaemonSet) bool { return !Stopped(d) && d.Status.NumberReady > 0 })
+	controllers := c.controllers()
+	for _, o := range c.Classes {
+		if o.Spec.Controller == source.IngressController {
+			add(o.Name, AgentName, agentsReady)
+		}
+		for _, old := range controllers {
+			if o.Spec.Controller == cmp.Or(old.Flags.Value("controller-class"), "k8s.io/ingress-nginx") {
+				add(o.Name, "ingress-nginx", old.ready)
+			}
+		}
+	}
+	for _, d := range agents {
+		for _, class := range c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOver() {
+			add(class, AgentName, agentsReady)
+		}
+	}
+	pending := map[string]bool{} // the pods get no clients yet
+	for _, t := range c.TakeOvers() {
+		pending[t.Class] = t.pending() && !t.Moved()
+	}
+	for _, d := range c.ingressDeployments() {
+		own := d.Spec.Template.Labels[classLabel]
+		for _, class := range append(c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOver(), own) {
+			if !pending[own] {
+				add(class, ingressName, hasReadyPod(d))
+			}
+		}
+	}
+	return all
+}

@@ -1,0 +1,110 @@
+package survey_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"minato/internal/migrate/survey"
+	"minato/internal/migrate/survey/surveytest"
+)
+
+func TestWhoServesEachJob(t *testing.T) {
+	const healthy = "proxy[kube-proxy] dns[CoreDNS] loadbalancer[] ingress[]"
+	ready := func(config string) string {
+		return strings.Replace(agents(config), "spec: {template:",
+			"status: {desiredNumberScheduled: 1, updatedNumberScheduled: 1, numberReady: 1}, spec: {template:", 1)
+	}
+	switched := []string{"hostNetwork: true", "hostNetwork: true\n      nodeName: " + survey.Parked}
+	refused := object("v1", "Event", "kube-system", "e", "reason: FailedCreate, message: violates PodSecurity")
+	class := object("networking.k8s.io/v1", "IngressClass", "", "minato", "spec: {controller: minato.io/ingress}")
+	ingress := class + object("networking.k8s.io/v1", "Ingress", "shop", "web", "spec: {ingressClassName: minato}")
+	proxies := func(kind, status string) string {
+		return object("apps/v1", kind, "minato-system", "minato-ingress", "status: {"+status+"}, spec: {template: {metadata: "+
+			"{labels: {app.kubernetes.io/name: minato-ingress, minato.io/class: minato}}, spec: {containers: [{}]}}}")
+	}
+	// balanced has a Service with an address, its pool and a peer, and no MetalLB.
+	_, balanced, _ := strings.Cut(surveytest.MetalLB, "caBundle: abcd}}}}}")
+	const balancers = "components: loadbalancer"
+	unadvertised := []string{"kind: BGPAdvertisement", "kind: Other"}
+	for name, c := range map[string]struct {
+		replace           []string
+		more, want, words string
+	}{
+		"before minato": {want: healthy},
+		"installed without a pool": {more: ready("components: proxy,loadbalancer") + class + proxies("Deployment", ""),
+			want: "proxy[kube-proxy minato-agent] dns[CoreDNS] loadbalancer[] ingress[]"},
+		"switched": {replace: switched, more: ready("{components: proxy, api-server: a}"),
+			want: "proxy[minato-agent] dns[CoreDNS] loadbalancer[] ingress[]"},
+		"uninstalled after a switch": {replace: switched, want: "proxy[]! dns[CoreDNS] loadbalancer[] ingress[]",
+			words: "nor an agent is ready on n1"},
+		"Pod Security refuses the agents": {more: agents("") + refused, want: healthy + " blocked",
+			words: "refuses the pods of DaemonSet kube-system/minato-agent: violates PodSecurity"},
+		"a quota refuses the proxies": {want: healthy + " blocked", words: "exceeded quota",
+			more: proxies("Deployment", "conditions: [{type: ReplicaFailure, status: 'True', message: exceeded quota}]")},
+
+		"DNS has no server": {replace: []string{"ready: true", "ready: false"}, words: "kube-dns has no ready endpoint",
+			want: "proxy[kube-proxy] dns[]! loadbalancer[] ingress[]"},
+		"minato answers": {replace: []string{"{a: b}", "{app.kubernetes.io/name: minato-dns}"},
+			want: "proxy[kube-proxy] dns[minato-dns] loadbalancer[] ingress[]"},
+
+		"MetalLB": {more: surveytest.MetalLB + ready(balancers),
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[MetalLB] ingress[]"},
+		"the agents announce": {more: balanced + ready(balancers),
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
+		"no agent is ready": {more: balanced + agents(balancers), words: "nor an agent announces",
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[]! ingress[]"},
+		"no node has a peer": {replace: []string{"kind: BGPPeer", "kind: Other"}, more: balanced + ready(balancers),
+			want:  "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent]! ingress[]",
+			words: "no node announces 198.51.100.1 of shop/web: n1: the node has no BGPPeer"},
+		"no advertisement": {replace: unadvertised, more: balanced + ready(balancers), words: "no L2Advertisement",
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent]! ingress[]"},
+		"Calico advertises": {replace: unadvertised, want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]",
+			more: balanced + ready(balancers) + object("crd.projectcalico.org/v1", "BGPConfiguration", "", "default",
+				"spec: {serviceLoadBalancerIPs: [{cidr: 198.51.100.0/24}]}")},
+		"an application without endpoints": {replace: []string{"nodeName: n1}", "conditions: {ready: false}}"},
+			more: balanced + ready(balancers), want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
+		"a full pool": {replace: []string{"100.0/24", "100.1/32"}, words: "pool routed is full",
+			more: balanced + ready(balancers) + object("v1", "Service", "shop", "new", "spec: {type: LoadBalancer}"),
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent]! ingress[]"},
+
+		"Ingress pods": {more: ingress + proxies("Deployment", "readyReplicas: 1"),
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[] ingress[minato-ingress]"},
+		"no Ingress pod is ready": {more: ingress + proxies("Deployment", ""), words: "class minato has Ingresses",
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[] ingress[]!"},
+		"the Ingresses of another program": {replace: []string{"minato.io/ingress", "example.com/other"}, more: ingress,
+			want: healthy},
+	} {
+		r := check(t, strings.NewReplacer(c.replace...).Replace(kubeadmCluster(t)+c.more))
+		var got []string
+		for _, j := range r.Jobs {
+			got = append(got, fmt.Sprintf("%s%v%s", j.Name, j.ServedBy, strings.Repeat("!", len(j.Outages))))
+		}
+		failing := strings.Contains(c.want, "!")
+		if len(r.Blocked) > 0 && !failing {
+			got = append(got, "blocked")
+		}
+		var text strings.Builder
+		if err := r.WriteText(&text); err != nil || strings.Join(got, " ") != c.want ||
+			!strings.Contains(text.String(), c.words) || failing && len(r.Blocked) == 0 {
+			t.Errorf("%s: got %q, want %q and the words %q:\n%s", name, got, c.want, c.words, &text)
+		}
+	}
+}
+
+func TestTheCheckNamesTheValuesThatAreNeeded(t *testing.T) {
+	networking := []string{"    dns: {}", "    networking: {dnsDomain: corp.test, podSubnet: 10.1.0.0/16}"}
+	noKubeProxy := append(networking, "name: kube-proxy", "name: gone")
+	dns := object("apps/v1", "Deployment", "kube-system", "minato-dns", "spec: {template: {spec: {containers: [{}]}}}")
+	for want, manifests := range map[string]string{
+		"set clusterDomain=corp.test":                 strings.NewReplacer(networking...).Replace(kubeadmCluster(t)) + dns,
+		"set agent.config.api-server":                 strings.NewReplacer(noKubeProxy...).Replace(kubeadmCluster(t)) + agents(""),
+		"set agent.config.cluster-cidr={10.1.0.0/16}": strings.NewReplacer(noKubeProxy...).Replace(kubeadmCluster(t)) + agents(""),
+		"set kubeProxy.enabled=false": kubeadmCluster(t) + "\n---\n{apiVersion: v1, kind: Service, metadata: " +
+			"{namespace: kube-system, name: stack, labels: {jobLabel: kube-proxy}}}",
+	} {
+		if got := fmt.Sprint(check(t, manifests).Findings); !strings.Contains(got, want) {
+			t.Errorf("no finding says %q: %s", want, got)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package survey
+
+import (
+	"slices"
+
+	"minato/internal/inspect/report"
+	"minato/internal/migrate/kubeadm"
+)
+
+// neededValues names the values of the chart that an installation lacks. Helm finds them if it can ask the cluster, but
+// `helm template` cannot.
+func neededValues(c *Cluster) (all []report.Fault) {
+	need := func(text, value string) {
+		all = append(all, report.Fault{Text: text, Advice: "set " + value + " in the chart's values"})
+	}
+	config, _ := kubeadm.Parse(c.ConfigMaps.Data(System, kubeadm.ConfigMap)[kubeadm.Key]) // checkKubeadm reports errors
+	domain, otherDomain := config.Networking.DNSDomain, false
+	lacksDomain := func(values []string) bool {
+		return domain != "" && domain != "cluster.local" && !slices.Contains(values, domain)
+	}
+	for _, d := range c.ingressDeployments() {
+		otherDomain = otherDomain || lacksDomain(c.ConfigMaps.setting(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
+	}
+	if d := c.MinatoDNS(); d != nil {
+		otherDomain = otherDomain || lacksDomain(c.ConfigMaps.setting(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
+	}
+	if otherDomain {
+		need("the cluster's domain is "+domain+", and minato's pods assume another one", "clusterDomain="+domain)
+	}
+	if !slices.ContainsFunc(c.Agents(), c.AgentsProxy) {
+		return all
+	}
+	oldProxy := len(c.KubeProxies())+len(c.StaticKubeProxies())+len(otherProxies(c)) > 0 || c.BuiltInKubeProxy()
+	if c.balancerSetting("api-server") == "" && (!oldProxy || len(c.KubeProxies()) > 0 && !AnyRuns(c.KubeProxies())) {
+		need("without kube-proxy, the agent of a new node cannot find the API", "agent.config.api-server")
+	}
+	if pods := config.Networking.PodSubnet; pods != "" && !oldProxy && c.ConfigMaps.Data(System, "kube-proxy") == nil &&
+		c.balancerSetting("cluster-cidr")+c.balancerSetting("detect-local-mode") == "" {
+		need("without kube-proxy's ConfigMap, the agent of a new node does not know the range of the pods",
+			"agent.config.cluster-cidr={"+pods+"}")
+	}
+	return all
+}
