@@ -21,6 +21,12 @@ agent:
     requests: {cpu: 50m, memory: 64Mi}
   nodeSelector: {}
   tolerations: [{operator: Exists}]
+  affinity: {}
+  podLabels: {}
+  podAnnotations: {}
+  env: [] # as in a container, such as [{name: GOMEMLIMIT, value: 200MiB}]
+  priorityClassName: "" # default: system-node-critical
+  updateStrategy: {} # default: a new agent starts beside the old one, on one node at a time
 
 # The Deployment kube-system/minato-dns. It gets no queries until `minato migrate cluster --switch dns`.
 dns:
@@ -35,8 +41,17 @@ dns:
   tolerations:
   - {key: CriticalAddonsOnly, operator: Exists}
   - {key: node-role.kubernetes.io/control-plane, effect: NoSchedule}
+  affinity: {}
+  topologySpreadConstraints: [] # default: always over the nodes. Without a labelSelector, one counts these pods
+  podLabels: {}
+  podAnnotations: {}
+  env: []
+  priorityClassName: "" # default: system-cluster-critical
+  updateStrategy: {} # default: a new pod starts before an old one ends
+  # In the place of replicas. The percentage is that of resources.requests.cpu.
+  autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 10, targetCPUUtilizationPercentage: 80}
 
-# One Deployment, Service and account for each class.
+# One workload, Service and account for each class.
 ingress:
   enabled: true
   classes: # each can override the keys below; `minato: null` leaves that class out
@@ -45,6 +60,7 @@ ingress:
   # Also serve the GatewayClass of the same name, which appears once the cluster has the CRDs of the Gateway API.
   # This needs Kubernetes 1.30, and the right to write the Services of Gateways.
   gatewayAPI: true
+  kind: Deployment # or DaemonSet, for a pod on every node
   replicas: 2
   hostPorts: false # also serve ports 80 and 443, and the following ones, of the nodes that have a pod
   tcpPorts: [] # the ports in the ConfigMap tcp-services of a class that is taken over, such as [22]
@@ -55,8 +71,18 @@ ingress:
     loadBalancerClass: "" # default: the agents' load-balancer-class
     externalTrafficPolicy: Local # with Cluster, the proxies do not see the clients' own addresses
     loadBalancerSourceRanges: []
+    nodePorts: {} # such as {http: 30080, https: 30443}; default: Kubernetes chooses them
   config: {} # a flag that can be repeated takes a list, such as `take-over-flag: [--enable-ssl-passthrough]`
   resources:
     requests: {cpu: 50m, memory: 64Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  topologySpreadConstraints: [] # default: over the nodes if possible. Without a labelSelector, one counts these pods
+  podLabels: {}
+  podAnnotations: {}
+  env: []
+  priorityClassName: ""
+  updateStrategy: {} # default: a new pod starts before an old one ends
+  # In the place of replicas. The percentage is that of resources.requests.cpu.
+  autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 10, targetCPUUtilizationPercentage: 80}

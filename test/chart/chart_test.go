@@ -151,6 +151,8 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 		return []string{"{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: kube-system, name: minato-dns" + fields + "}"}
 	}
 	for want, i := range map[string]installation{
+		"a Service of type ClusterIP":     {values: "ingress: {service: {type: ClusterIP, nodePorts: {http: 30080}}}"},
+		"neither autoscaling":             {values: "ingress: {kind: DaemonSet, autoscaling: {enabled: true}}"},
 		"'replica' not allowed":           {values: "dns: {replica: 3}"},
 		"/image/repository":               {values: "image: {repository: 'registry.test:5000/agent@sha256:1'}"},
 		"put the tag into image.tag":      {values: "image: {repository: 'registry.test:5000/agent:1'}"},

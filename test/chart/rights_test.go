@@ -106,17 +106,8 @@ func TestOnlyAccountsThatServeGatewaysWriteServicesAndAPolicyLimitsThem(t *testi
 	} {
 		t.Run(name, func(t *testing.T) {
 			all := c.objects(t)
-			for _, object := range all {
-				var pod corev1.PodSpec
-				switch o := object.(type) {
-				case *appsv1.Deployment:
-					pod = o.Spec.Template.Spec
-				case *appsv1.DaemonSet:
-					pod = o.Spec.Template.Spec
-				default:
-					continue
-				}
-				account := pod.ServiceAccountName
+			for _, template := range all.pods() {
+				pod, account := template.Spec, template.Spec.ServiceAccountName
 				serves := slices.Contains(c.want, account)
 				if writes := slices.ContainsFunc(all.rules(t, "minato-system/"+account), func(r rbacv1.PolicyRule) bool {
 					return slices.Contains(r.Resources, "services") && slices.Contains(r.Verbs, "create")

@@ -13,6 +13,10 @@ pods' ports for tcp-services and udp-services; target, the target port for HTTP,
 {{- $own := dict "minato.io/prefer-last-address" "true" "minato.io/excluded-nodes-as-last-resort" "true" -}}
 {{- $type := $service.type -}}
 {{- if eq $type "auto" }}{{ $type = include "minato.serviceType" . }}{{ end -}}
+{{- $fixed := $service.nodePorts | default dict -}}
+{{- if and $fixed (eq $type "ClusterIP") -}}
+  {{- fail (printf "class %s has nodePorts, but a Service of type ClusterIP" .class) -}}
+{{- end -}}
 {{- if and .values.createClass (not (has .class (include "minato.takenOver" .values | splitList ","))) -}}
 # It serves Ingresses with this ingressClassName. For those without a class too, annotate it with
 # ingressclass.kubernetes.io/is-default-class=true.
@@ -53,8 +57,8 @@ spec:
   ipFamilyPolicy: PreferDualStack
   selector: {{ toJson .selector }}
   ports: # the proxies have these targets even where another program has port 80 or 443 of the node
-  - {name: http, port: 80, targetPort: {{ .target | default 10080 }}}
-  - {name: https, port: 443, targetPort: {{ if .target }}{{ add1 .target }}{{ else }}10443{{ end }}}
+  - {name: http, port: 80, targetPort: {{ .target | default 10080 }}{{ with $fixed.http }}, nodePort: {{ . }}{{ end }}}
+  - {name: https, port: 443, targetPort: {{ if .target }}{{ add1 .target }}{{ else }}10443{{ end }}{{ with $fixed.https }}, nodePort: {{ . }}{{ end }}}
   {{- range .streams }}
   - {name: {{ .name }}, port: {{ .containerPort }}, protocol: {{ .protocol }}}
   {{- end }}

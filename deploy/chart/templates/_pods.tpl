@@ -1,19 +1,37 @@
-{{/* Parts that the three workloads share. */}}
+{{/*
+Parts that the workloads share. Each takes root, and the values of its workload. `helm upgrade --reuse-values` leaves
+out the defaults of newer values, so any of those may be missing.
+*/}}
 
 {{- define "minato.image" -}}
-image: {{ .Values.image.repository }}:{{ .Values.image.tag }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
+image: {{ .root.Values.image.repository }}:{{ .root.Values.image.tag }}
+imagePullPolicy: {{ .root.Values.image.pullPolicy }}
 env:
 - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
 - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
 - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
 - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
+{{- range .values.env }}
+- {{ toJson . }}
+{{- end }}
 {{- end -}}
 
-{{/* Where the pods with the values .values may run. */}}
+{{/* The metadata of pods with the labels .labels. They restart when the text .config changes. */}}
+{{- define "minato.podMetadata" -}}
+labels: {{ merge (dict) .labels (.values.podLabels | default dict) | toJson }}
+annotations: {{ merge (dict "minato.io/config" (sha256sum .config)) (.values.podAnnotations | default dict) | toJson }}
+{{- end -}}
+
+{{/* Where the pods may run. Optional: priority, the default class; affinity, in the place of that of the values. */}}
 {{- define "minato.placement" -}}
 nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (.values.nodeSelector | default dict) | toJson }}
 tolerations: {{ .values.tolerations | default list | toJson }}
+{{- with .affinity | default .values.affinity }}
+affinity: {{ toJson . }}
+{{- end }}
+{{- with .values.priorityClassName | default .priority }}
+priorityClassName: {{ . }}
+{{- end }}
 {{- with .root.Values.image.pullSecrets }}
 imagePullSecrets:
 {{- range . }}
@@ -37,14 +55,19 @@ subjects: [{kind: ServiceAccount, name: {{ .account }}, namespace: {{ .in }}}]
 {{- end -}}
 
 {{/*
-A workload of ordinary pods: its account, rights, Lease, settings, disruption budget and Deployment. It needs root,
+A workload of ordinary pods: its account, rights, Lease, settings, disruption budget and pods. It needs root,
 values, workload, name, namespace, selector, ports, and the resources that it reads beside Services.
 Optional: labels of the pods, annotations of the Deployment, args, rules for the cluster, localRules for its
-namespace, and pod for more fields of the pods' spec.
+namespace, priority, spread for what happens if the pods cannot be spread, and pod for more fields of their spec.
 */}}
 {{- define "minato.workload" -}}
 {{- $config := mergeOverwrite (include "minato.domain" .root | fromYaml) (.values.config | default dict) | toYaml -}}
 {{- $agents := .root.Release.Namespace -}}
+{{- $everyNode := eq (.values.kind | default "Deployment") "DaemonSet" -}}
+{{- $scaling := .values.autoscaling | default dict -}}
+{{- if and $everyNode (or $scaling.enabled .values.topologySpreadConstraints) -}}
+  {{- fail (printf "%s is a DaemonSet, which can have neither autoscaling nor topologySpreadConstraints" .name) -}}
+{{- end -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: {{ .name }}, namespace: {{ .namespace }}}
@@ -100,6 +123,22 @@ metadata: {name: {{ .name }}, namespace: {{ .namespace }}}
 data:
   agent.yaml: |
     {{- $config | nindent 4 }}
+{{- if $scaling.enabled }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: {{ .name }}, namespace: {{ .namespace }}}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: {{ .name }}}
+  minReplicas: {{ $scaling.minReplicas | default 2 }}
+  maxReplicas: {{ $scaling.maxReplicas | default 10 }}
+  metrics:
+  - type: Resource
+    resource:
+      name: cpu
+      target: {type: Utilization, averageUtilization: {{ $scaling.targetCPUUtilizationPercentage | default 80 }}}
+{{- end }}
+{{- if not $everyNode }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -108,9 +147,10 @@ spec:
   selector: {matchLabels: {{ toJson .selector }}}
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
+{{- end }}
 ---
 apiVersion: apps/v1
-kind: Deployment
+kind: {{ ternary "DaemonSet" "Deployment" $everyNode }}
 metadata:
   name: {{ .name }}
   namespace: {{ .namespace }}
@@ -119,19 +159,23 @@ metadata:
   annotations: {{ toJson . }}
   {{- end }}
 spec:
+  {{- if not (or $everyNode $scaling.enabled) }}
   replicas: {{ .values.replicas }}
+  {{- end }}
   selector: {matchLabels: {{ toJson .selector }}}
   minReadySeconds: 3 # so that all nodes know a new pod before an old one ends
-  strategy:
-    {{- if .values.hostPorts }}
+  {{ ternary "updateStrategy" "strategy" $everyNode }}:
+    {{- if .values.updateStrategy }}
+    {{- toYaml .values.updateStrategy | nindent 4 }}
+    {{- else if .values.hostPorts }}
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1} # a new pod may need the ports of an old one
     {{- else }}
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
     {{- end }}
   template:
     metadata:
-      labels: {{ merge (dict) .selector (.labels | default dict) | toJson }}
-      annotations: {minato.io/config: {{ sha256sum $config | quote }}}
+      {{- $labels := merge (dict) .selector (.labels | default dict) }}
+      {{- include "minato.podMetadata" (dict "values" .values "labels" $labels "config" $config) | nindent 6 }}
     spec:
       serviceAccountName: {{ .name }}
       terminationGracePeriodSeconds: 45 # the program drains by itself
@@ -139,12 +183,20 @@ spec:
       {{- with .pod }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
+      {{- if .values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+      {{- range .values.topologySpreadConstraints }}
+      - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (dict "matchLabels" $.selector)) | toJson }}
+      {{- end }}
+      {{- else if not $everyNode }}
       topologySpreadConstraints:
       - topologyKey: kubernetes.io/hostname
         maxSkew: 1
-        whenUnsatisfiable: ScheduleAnyway
+        whenUnsatisfiable: {{ .spread | default "ScheduleAnyway" }}
+        nodeTaintsPolicy: Honor # a node that is drained does not count
         labelSelector: {matchLabels: {{ toJson .selector }}}
         matchLabelKeys: [pod-template-hash]
+      {{- end }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -153,7 +205,7 @@ spec:
         sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
       containers:
       - name: {{ .workload }}
-        {{- include "minato.image" .root | nindent 8 }}
+        {{- include "minato.image" . | nindent 8 }}
         args:
         - --config=/etc/minato-agent/agent.yaml
         - --workload={{ .workload }}

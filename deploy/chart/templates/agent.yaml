@@ -1,4 +1,15 @@
 {{- if .Values.agent.components -}}
+{{- $pods := dict "root" . "values" .Values.agent "priority" "system-node-critical"
+  "labels" (dict "app.kubernetes.io/name" "minato-agent") "config" (include (print .Template.BasePath "/config.yaml") .) -}}
+{{- /* `minato migrate cluster` keeps the agent off a node by this label. A node needs to match only one of the terms. */ -}}
+{{- $on := dict "key" "minato.io/agent" "operator" "NotIn" "values" (list "off") -}}
+{{- $required := "requiredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $affinity := merge (deepCopy (.Values.agent.affinity | default dict))
+  (dict "nodeAffinity" (dict $required (dict "nodeSelectorTerms" (list dict)))) -}}
+{{- range (index $affinity.nodeAffinity $required).nodeSelectorTerms -}}
+  {{- $_ := set . "matchExpressions" (append (.matchExpressions | default list) $on) -}}
+{{- end -}}
+{{- $_ := set $pods "affinity" $affinity -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -31,26 +42,23 @@ metadata:
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: minato-agent}
+  {{- with .Values.agent.updateStrategy }}
+  updateStrategy: {{ toJson . }}
+  {{- else }}
   updateStrategy: # the new agent of a node takes over from the old one while both run, so that clients notice nothing
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  {{- end }}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: minato-agent}
-      annotations: {minato.io/config: {{ include (print .Template.BasePath "/config.yaml") . | sha256sum | quote }}}
+      {{- include "minato.podMetadata" $pods | nindent 6 }}
     spec:
       serviceAccountName: minato-agent
       hostNetwork: true
       dnsPolicy: Default # the cluster's DNS is behind a Service
-      priorityClassName: system-node-critical
-      {{- include "minato.placement" (dict "root" . "values" .Values.agent) | nindent 6 }}
-      affinity: # `minato migrate cluster` keeps the agent off a node by this label
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-            - matchExpressions: [{key: minato.io/agent, operator: NotIn, values: ["off"]}]
+      {{- include "minato.placement" $pods | nindent 6 }}
       containers:
       - name: agent
-        {{- include "minato.image" . | nindent 8 }}
+        {{- include "minato.image" $pods | nindent 8 }}
         args:
         - --config=/etc/minato-agent/agent.yaml
         - --node-name=$(NODE_NAME)

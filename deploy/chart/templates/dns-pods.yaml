@@ -4,7 +4,7 @@
   "reads" (ternary (list "namespaces" "nodes") (list "namespaces") (hasKey .Values.dns.config "dns-clients"))
   "localRules" (print (include "minato.corefileRules" .) "\n" (include "minato.eventRules" .))
   "args" (list "--state-dir=/var/lib/minato-agent")
-  "pod" (dict "dnsPolicy" "Default" "priorityClassName" "system-cluster-critical")
+  "pod" (dict "dnsPolicy" "Default") "priority" "system-cluster-critical" "spread" "DoNotSchedule"
   "ports" (list (dict "name" "dns" "containerPort" 53 "protocol" "UDP")
     (dict "name" "dns-tcp" "containerPort" 53 "protocol" "TCP") (dict "name" "metrics" "containerPort" 9153)) -}}
 {{- /* Only pods get the label. On the Deployment, kubeadm would take it for that of CoreDNS. */ -}}

@@ -34,7 +34,8 @@
   {{- range $label, $_ := .metadata.labels -}}
     {{- $class := trimPrefix "used-by.minato.io/" $label -}}
     {{- $kept := and $.Values.ingress.enabled (kindIs "map" (index ($.Values.ingress.classes | default dict) $class)) -}}
-    {{- if and (ne $class $label) (not $kept) (lookup "apps/v1" "Deployment" $namespace (ternary "minato-ingress" (print "minato-ingress-" $class) (eq $class "minato"))) -}}
+    {{- $name := ternary "minato-ingress" (print "minato-ingress-" $class) (eq $class "minato") -}}
+    {{- if and (ne $class $label) (not $kept) (or (lookup "apps/v1" "Deployment" $namespace $name) (lookup "apps/v1" "DaemonSet" $namespace $name)) -}}
       {{- fail (printf "the address of ingress-nginx leads to the pods of class %s; keep that class until `minato migrate cluster --revert ingress` has run" $class) -}}
     {{- end -}}
   {{- end -}}

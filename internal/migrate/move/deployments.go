@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -50,11 +51,23 @@ func (d deployments) rollOut(ctx context.Context, o *appsv1.Deployment, change f
 	return err
 }
 
+// current reads a Deployment again. It may stand for a DaemonSet; see survey.AsDeployment.
+func (d deployments) current(ctx context.Context, o *appsv1.Deployment) (*appsv1.Deployment, error) {
+	if o.Kind != "DaemonSet" {
+		return d.Client.AppsV1().Deployments(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
+	}
+	set, err := d.Client.AppsV1().DaemonSets(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return survey.AsDeployment(set), nil
+}
+
 // awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
 // gets queries.
 func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*corev1.Pod, error) {
-	return fetch(ctx, d.mover, "wait for Deployment "+o.Name, func() (*corev1.Pod, error) {
-		now, err := d.Client.AppsV1().Deployments(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
+	return fetch(ctx, d.mover, "wait for "+cmp.Or(o.Kind, "Deployment")+" "+o.Name, func() (*corev1.Pod, error) {
+		now, err := d.current(ctx, o)
 		if err != nil {
 			return nil, err
 		}

@@ -123,3 +123,28 @@ func admit(namespace string) string {
 	return "change the quota or the policy; for Pod Security, run `kubectl label --overwrite namespace " + namespace +
 		" pod-security.kubernetes.io/enforce=privileged`"
 }
+
+// own returns the workloads of minato's pods with a name. A switch gives them the traffic, so they count only in the
+// namespaces of administrators.
+func (w *Workloads) own(name string) []*appsv1.Deployment {
+	trusted := []string{System, "minato-system"}
+	for _, d := range w.Agents() {
+		trusted = append(trusted, d.Namespace)
+	}
+	all := where(w.Deployments, func(d *appsv1.Deployment) bool { return d.Spec.Template.Labels[NameLabel] == name })
+	for _, d := range where(w.DaemonSets, func(d *appsv1.DaemonSet) bool { return d.Spec.Template.Labels[NameLabel] == name }) {
+		all = append(all, AsDeployment(d))
+	}
+	return slices.DeleteFunc(all, func(d *appsv1.Deployment) bool { return !slices.Contains(trusted, d.Namespace) })
+}
+
+// AsDeployment describes a DaemonSet as a Deployment with a replica for each of its nodes. Its Kind stays DaemonSet.
+func AsDeployment(d *appsv1.DaemonSet) *appsv1.Deployment {
+	s := d.Status
+	view := &appsv1.Deployment{ObjectMeta: d.ObjectMeta,
+		Spec: appsv1.DeploymentSpec{Replicas: &s.DesiredNumberScheduled, Selector: d.Spec.Selector, Template: d.Spec.Template},
+		Status: appsv1.DeploymentStatus{ObservedGeneration: s.ObservedGeneration, Replicas: s.CurrentNumberScheduled,
+			UpdatedReplicas: s.UpdatedNumberScheduled, ReadyReplicas: s.NumberReady, AvailableReplicas: s.NumberAvailable}}
+	view.Kind = "DaemonSet"
+	return view
+}

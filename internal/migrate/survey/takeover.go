@@ -96,17 +96,8 @@ type TakeOver struct {
 	front    *corev1.Service // of Pods; nil if it is missing
 }
 
-// ingressDeployments returns the Deployments of minato's Ingress pods. A switch gives them the traffic, so they count
-// only in the namespaces of administrators.
-func (w *Workloads) ingressDeployments() []*appsv1.Deployment {
-	trusted := []string{System, "minato-system"}
-	for _, d := range w.Agents() {
-		trusted = append(trusted, d.Namespace)
-	}
-	return where(w.Deployments, func(d *appsv1.Deployment) bool {
-		return d.Spec.Template.Labels[NameLabel] == ingressName && slices.Contains(trusted, d.Namespace)
-	})
-}
+// ingressDeployments returns the workloads of minato's Ingress pods.
+func (w *Workloads) ingressDeployments() []*appsv1.Deployment { return w.own(ingressName) }
 
 // policyOf returns the settings of HTTP proxies. The pods themselves report invalid ones.
 func (m ConfigMaps) policyOf(namespace string, pod *corev1.PodSpec) (p model.IngressPolicy) {

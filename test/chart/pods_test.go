@@ -1,0 +1,78 @@
+package chart
+
+import (
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+)
+
+// pods returns the templates of all workloads.
+func (all objects) pods() map[string]corev1.PodTemplateSpec {
+	templates := map[string]corev1.PodTemplateSpec{}
+	for key, object := range all {
+		switch o := object.(type) {
+		case *appsv1.Deployment:
+			templates[key] = o.Spec.Template
+		case *appsv1.DaemonSet:
+			templates[key] = o.Spec.Template
+		}
+	}
+	return templates
+}
+
+func TestEveryWorkloadTakesTheUsualValuesOfPods(t *testing.T) {
+	const values = `{podLabels: {team: net, app.kubernetes.io/name: other}, podAnnotations: {note: "a: b"},
+  env: [{name: GOGC, value: "50"}], priorityClassName: high, affinity: {podAntiAffinity: {}, nodeAffinity: {
+    requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
+      {matchExpressions: [{key: a, operator: Exists}]}, {matchExpressions: [{key: b, operator: Exists}]}]}}}}`
+	all := installation{values: "agent: &pods " + values + "\ndns: *pods\ningress: *pods"}.objects(t)
+	for key, pod := range all.pods() {
+		env := pod.Spec.Containers[0].Env
+		if pod.Labels["team"] != "net" || pod.Labels["app.kubernetes.io/name"] == "other" || pod.Annotations["note"] != "a: b" ||
+			env[len(env)-1].Value != "50" || pod.Spec.PriorityClassName != "high" || pod.Spec.Affinity.PodAntiAffinity == nil {
+			t.Errorf("%s has %+v", key, pod)
+		}
+	}
+	agents := all.pods()["DaemonSet minato-system/minato-agent"].Spec.Affinity.NodeAffinity
+	for i, key := range []string{"a", "b"} {
+		got := agents.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms[i].MatchExpressions
+		if len(got) != 2 || got[0].Key != key || got[1].Key != "minato.io/agent" {
+			t.Errorf("a move cannot keep the agent off the nodes that match %v", got)
+		}
+	}
+}
+
+func TestDNSPodsAreSpreadOverTheNodesThatCanHaveThem(t *testing.T) {
+	const key = "Deployment kube-system/minato-dns"
+	got := installation{}.objects(t).pods()[key].Spec.TopologySpreadConstraints[0]
+	if got.WhenUnsatisfiable != corev1.DoNotSchedule || *got.NodeTaintsPolicy != corev1.NodeInclusionPolicyHonor {
+		t.Errorf("the default is %+v", got)
+	}
+	own := installation{values: "dns: {topologySpreadConstraints: [{topologyKey: zone, maxSkew: 1}]}"}
+	got = own.objects(t).pods()[key].Spec.TopologySpreadConstraints[0]
+	if got.TopologyKey != "zone" || got.LabelSelector.MatchLabels["app.kubernetes.io/name"] != "minato-dns" {
+		t.Errorf("the user's constraint is %+v", got)
+	}
+}
+
+func TestAnAutoscalerOwnsTheReplicas(t *testing.T) {
+	all := installation{values: "dns: {autoscaling: {enabled: true, maxReplicas: 4}, updateStrategy: {type: Recreate}}"}.objects(t)
+	scaler := get[*autoscalingv2.HorizontalPodAutoscaler](t, all, "HorizontalPodAutoscaler kube-system/minato-dns").Spec
+	pods := get[*appsv1.Deployment](t, all, "Deployment kube-system/minato-dns").Spec
+	if pods.Replicas != nil || *scaler.MinReplicas != 2 || scaler.MaxReplicas != 4 || pods.Strategy.Type != "Recreate" {
+		t.Errorf("replicas %v with %v, and the autoscaler %+v", pods.Replicas, pods.Strategy, scaler)
+	}
+}
+
+func TestIngressOnEveryNodeWithFixedPorts(t *testing.T) {
+	all := installation{values: "ingress: {kind: DaemonSet, service: {nodePorts: {http: 30080, https: 30443}}}"}.objects(t)
+	const name = " minato-system/minato-ingress"
+	if all["DaemonSet"+name] == nil || all["Deployment"+name] != nil || all["PodDisruptionBudget"+name] != nil {
+		t.Error("the pods are not those of a DaemonSet alone")
+	}
+	if ports := get[*corev1.Service](t, all, "Service"+name).Spec.Ports; ports[0].NodePort != 30080 || ports[1].NodePort != 30443 {
+		t.Errorf("the ports are %v", ports)
+	}
+}
