@@ -13,4 +13,5 @@ func balancerFlags(fs *flag.FlagSet, cfg *agent.Config) {
 		source.PoolConfigNamespace, cfg.LoadBalancing.SetPoolNamespace)
 	fs.Func("load-balancer-class", "serve only the Services whose spec.loadBalancerClass is this `class`; default: "+
 		"those without a class, and minato.io/lb", cfg.LoadBalancing.SetClass)
+	fs.BoolVar(&cfg.MetalLBMetrics, "metallb-metrics", false, "also export metrics with the names of MetalLB")
 }

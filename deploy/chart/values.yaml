@@ -86,3 +86,11 @@ ingress:
   updateStrategy: {} # default: a new pod starts before an old one ends
   # In the place of replicas. The percentage is that of resources.requests.cpu.
   autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 10, targetCPUUtilizationPercentage: 80}
+
+# For the Prometheus Operator and Grafana; see docs/operate/monitoring.md.
+monitoring:
+  monitors: false # also opens the metrics at the nodes' addresses, without a password
+  alerts: false
+  dashboard: false
+  labels: {} # by which Prometheus selects monitors and rules, such as `release: kube-prometheus-stack`
+  disabledAlerts: [] # by name

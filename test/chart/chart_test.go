@@ -152,6 +152,7 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 	}
 	for want, i := range map[string]installation{
 		"a Service of type ClusterIP":     {values: "ingress: {service: {type: ClusterIP, nodePorts: {http: 30080}}}"},
+		"no such alert":                   {values: "monitoring: {alerts: true, disabledAlerts: [PoolFull]}"},
 		"neither autoscaling":             {values: "ingress: {kind: DaemonSet, autoscaling: {enabled: true}}"},
 		"'replica' not allowed":           {values: "dns: {replica: 3}"},
 		"/image/repository":               {values: "image: {repository: 'registry.test:5000/agent@sha256:1'}"},

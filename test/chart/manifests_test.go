@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 )
 
@@ -22,6 +23,26 @@ func plain(t *testing.T) installation {
 	return installation{namespace: "kube-system", values: string(values)}
 }
 
+// expectCopy checks a file below deploy, which -update writes.
+func expectCopy(t *testing.T, name, text string) {
+	t.Helper()
+	file := filepath.Join("../../deploy", name)
+	if *update {
+		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if have, err := os.ReadFile(file); string(have) != text {
+		t.Errorf("deploy/%s differs from the chart (%v); run `make manifests`", name, err)
+	}
+}
+
+func TestThePanelsOfThePlainDashboardAreThoseOfTheChart(t *testing.T) {
+	all := installation{values: "monitoring: {dashboard: true}"}.objects(t)
+	expectCopy(t, "monitoring/dashboard.json",
+		get[*corev1.ConfigMap](t, all, "ConfigMap minato-system/minato-dashboard").Data["minato.json"])
+}
+
 func TestThePlainManifestsAreThoseOfTheChart(t *testing.T) {
 	files, err := plain(t).files(t)
 	if err != nil {
@@ -29,15 +50,7 @@ func TestThePlainManifestsAreThoseOfTheChart(t *testing.T) {
 	}
 	delete(files, "NOTES.txt")
 	for name, text := range files {
-		file, text := filepath.Join("../../deploy", name), "# Written by `make manifests` from the chart.\n"+text
-		if *update {
-			if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if have, err := os.ReadFile(file); string(have) != text {
-			t.Errorf("deploy/%s differs from the chart (%v); run `make manifests`", name, err)
-		}
+		expectCopy(t, name, "# Written by `make manifests` from the chart.\n"+text)
 	}
 	var kustomization struct{ Resources []string }
 	text, err := os.ReadFile("../../deploy/kustomization.yaml")

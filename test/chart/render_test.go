@@ -76,6 +76,10 @@ func (i installation) objects(t *testing.T) objects {
 	for name, text := range files {
 		for document := range strings.SplitSeq(strings.TrimPrefix(text, "---\n"), "\n---\n") {
 			object, kind, err := strict.Decode([]byte(document), nil, nil)
+			if runtime.IsNotRegisteredError(err) && kind.Group == "monitoring.coreos.com" {
+				object = new(unstructured.Unstructured)
+				err = yaml.Unmarshal([]byte(document), object)
+			}
 			if err != nil {
 				t.Fatalf("%s: %v\n%s", name, err, document)
 			}

@@ -37,6 +37,7 @@
       (or (not $installed) (hasKey $installed "cluster-cidr")) -}}
   {{- $_ := set $found "cluster-cidr" (splitList "," $kubeadm.podSubnet) -}}
 {{- end -}}
+{{- if (.Values.monitoring | default dict).monitors }}{{ $_ := set $found "metrics-address" "0.0.0.0" }}{{ end -}}
 {{- mergeOverwrite $found .Values.agent.config | toYaml -}}
 {{- end -}}
 

@@ -83,6 +83,11 @@ func (a Address) Unreachable() bool {
 	return a.Needed && !a.Announced && (a.BGP == nil || !a.BGP.Advertised)
 }
 
+// Stranded reports whether the report of one pod shows that an address is not announced, whatever the others do.
+func (a Address) Stranded() bool {
+	return a.Unadvertised || a.Needed && !a.Announced && a.Reason != "" && (a.BGP == nil || len(a.BGP.Entries) == 0)
+}
+
 // Allocation says how full the pools are.
 type Allocation struct {
 	Pools   []Pool `json:"pools,omitempty"`
@@ -96,6 +101,14 @@ type Pool struct {
 	IPv6 bool   `json:"ipv6,omitempty"`
 	Size int64  `json:"size"`
 	Used int64  `json:"used"`
+}
+
+// Family names the IP family.
+func (p Pool) Family() string {
+	if p.IPv6 {
+		return "IPv6"
+	}
+	return "IPv4"
 }
 
 // AllocationOf counts the addresses of a snapshot with its plan. It is empty while minato gives none.

@@ -66,6 +66,7 @@ type Config struct {
 	Proxy            node.Proxy
 	DNS              DNS
 	LoadBalancing    source.LoadBalancerDefaults
+	MetalLBMetrics   bool // the metrics also have the names of MetalLB
 	// HeartbeatKeyFile has the key that all agents share. Without it, they send no heartbeats.
 	HeartbeatKeyFile string
 	AgentNamespace   string // has the Service and the Lease that say which agents and nodes are alive
@@ -212,8 +213,8 @@ const drainTime = 20 * time.Second
 // nodeConfig is the Service layer of this node.
 func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config {
 	c := node.Config{Node: self, Source: snapshots, Board: a.board, Sockets: a.sockets, Log: a.Log,
-		Metrics: []prometheus.Collector{a.limits}, MetricsAddrs: []netip.Addr{a.MetricsAddr}, Warn: a.warn,
-		DNS: a.dns, HealthAtAllAddrs: true, Ready: a.state.err}
+		Metrics:      []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
+		MetricsAddrs: []netip.Addr{a.MetricsAddr}, Warn: a.warn, DNS: a.dns, HealthAtAllAddrs: true, Ready: a.state.err}
 	if a.heartbeat != nil {
 		c.Metrics = append(c.Metrics, a.heartbeat)
 	}

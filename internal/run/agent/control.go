@@ -4,11 +4,13 @@ import (
 	"context"
 
 	"minato/internal/run/podcontrol"
+	"minato/internal/source"
 )
 
 // process is what the control socket can tell before the agent serves its node.
 func (a *agent) process() podcontrol.Process {
-	return podcontrol.Process{Jobs: a.Components.names(), Ready: a.state.err, Refusals: &a.servers.Refusals}
+	return podcontrol.Process{Jobs: a.Components.names(), Class: source.DefaultIngressClass, Ready: a.state.err,
+		Refusals: &a.servers.Refusals}
 }
 
 // reportWaiting tells the control socket that the agent does not serve its node yet. Another agent may still do so.

@@ -14,6 +14,9 @@ import (
 	"minato/internal/sys/version"
 )
 
+// notReady is the part that has the error of Process.Ready.
+const notReady = "not ready"
+
 // report reads the state of the process.
 func (p *Process) report() report.Pod {
 	r := report.Pod{Version: version.Release, Time: time.Now(), Jobs: p.Jobs, Serving: p.Node != nil, Standby: p.Standby}
@@ -26,7 +29,7 @@ func (p *Process) report() report.Pod {
 	if p.Ready != nil {
 		unready = p.Ready()
 	}
-	add("not ready", unready)
+	add(notReady, unready)
 	if p.Refusals != nil {
 		add("no connection to the API", p.Refusals.Unreachable())
 		if refusal := p.Refusals.Err(); unready == nil && refusal != nil {

@@ -122,15 +122,18 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	w.api = statuswriter.API{Client: client, Source: w.builder, Board: new(status.Board), Log: w.Log, Events: events}
 	limits := connlimit.New(w.Log, node.BaseMemory)
 	sockets.Guard(limits.Listener)
-	c := node.Config{Node: model.Node{Addrs: addrs}, Source: w.followSilentNodes(), Board: w.api.Board,
-		Sockets: sockets, Log: w.Log, Metrics: []prometheus.Collector{limits}, MetricsAddrs: w.MetricsAddrs}
+	control := podcontrol.Start(w.Log)
+	w.OnClose(control.Stop)
+	c := node.Config{Node: model.Node{Addrs: addrs}, Source: w.followSilentNodes(), Board: w.api.Board, Sockets: sockets,
+		Log: w.Log, Metrics: []prometheus.Collector{limits, control.Metrics(false)}, MetricsAddrs: w.MetricsAddrs}
 	var kinds kube.Kinds
-	var job string
+	process := podcontrol.Process{Board: w.api.Board, Refusals: &servers.Refusals, Leading: &w.leading}
 	if w.DNS != nil {
-		job, kinds = report.DNS, kube.Kinds{DNS: true, NoNodes: len(w.DNS.Clients) == 0}
+		process.Jobs, kinds = []string{report.DNS}, kube.Kinds{DNS: true, NoNodes: len(w.DNS.Clients) == 0}
 		err = w.addDNS(&c)
 	} else {
-		job, kinds = report.Ingress, kube.Kinds{Ingresses: true, Gateways: w.Ingress.Gateways, NoNodes: !w.Ingress.HostPorts}
+		process.Jobs, process.Class = []string{report.Ingress}, w.Ingress.Class
+		kinds = kube.Kinds{Ingresses: true, Gateways: w.Ingress.Gateways, NoNodes: !w.Ingress.HostPorts}
 		w.addIngress(&c, limits)
 		w.Run("free memory", heap.ReturnWhenIdle) // reading thousands of routes leaves as much garbage as they need
 	}
@@ -143,10 +146,8 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	w.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, w.builder, kinds) })
 	w.pod.Start(w.Run, w.Serve)
 	w.Run("revisions", func(ctx context.Context) error { return w.api.Board.Follow(ctx, w.builder) })
-	control := podcontrol.Start(w.Log)
-	w.OnClose(control.Stop)
-	control.Set(podcontrol.Process{Jobs: []string{job}, Node: w.pod.Node(), Board: w.api.Board, Ready: w.pod.Ready,
-		Refusals: &servers.Refusals, Leading: &w.leading})
+	process.Node, process.Ready = w.pod.Node(), w.pod.Ready
+	control.Set(process)
 	w.startLeader(ctx)
 	w.Log.Info("minato-agent runs", "pod", w.Name, "addresses", addrs, "lease", w.lease())
 	return nil

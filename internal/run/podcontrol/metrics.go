@@ -1,0 +1,162 @@
+package podcontrol
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"minato/internal/inspect/report"
+	"minato/internal/model"
+)
+
+// Metrics exports what `minato status` judges, so that alerts and commands agree. With metalLB, it also uses the names
+// of MetalLB.
+func (s *Server) Metrics(metalLB bool) prometheus.Collector { return metrics{s, metalLB} }
+
+type metrics struct {
+	server  *Server
+	metalLB bool
+}
+
+// Describe names no metric, because they depend on the jobs and on the election.
+func (metrics) Describe(chan<- *prometheus.Desc) {}
+
+func (m metrics) Collect(out chan<- prometheus.Metric) {
+	p := m.server.process.Load()
+	if p.Node == nil {
+		return
+	}
+	r, s, g := p.report(), p.Node.Snapshot(), gauges(out)
+	g.health(r, p.Class)
+	g.dns(s)
+	g.addresses(r)
+	if r.Leader && slices.ContainsFunc(r.Jobs, func(job string) bool { return job != report.DNS && job != report.Ingress }) {
+		g.agents(s)
+	}
+	if r.Leader && r.Does(report.Ingress) {
+		g.certificates(s)
+	}
+	if m.metalLB && r.Does(report.LoadBalancer) {
+		g.metalLB(r, s)
+	}
+}
+
+// gauges takes the metrics of one scrape.
+type gauges chan<- prometheus.Metric
+
+// set adds a gauge. labels has names and values in turn.
+func (g gauges) set(name, help string, value float64, labels ...string) {
+	all := prometheus.Labels{}
+	for pair := range slices.Chunk(labels, 2) {
+		all[pair[0]] = strings.ToValidUTF8(pair[1], "?")
+	}
+	g <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, all), prometheus.GaugeValue, value)
+}
+
+func number(yes bool) float64 {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+func (g gauges) health(r report.Pod, class string) {
+	faults := map[string]bool{}
+	for _, f := range r.Faults() {
+		faults[f.Part] = true
+	}
+	for part := range faults {
+		g.set("minato_fault", "1 for each part that `minato status` shows as failing.", 1, "part", part)
+	}
+	for _, job := range r.Jobs {
+		of := ""
+		if job == report.Ingress {
+			of = class
+		}
+		g.set("minato_serving", "1 if the process is ready for a job.", number(!faults[notReady]), "component", job, "class", of)
+		g.set("minato_leader", "1 if the process does a job's work for the whole cluster.", number(r.Leader),
+			"component", job, "class", of)
+	}
+	for _, c := range r.Components {
+		g.set("minato_behind_seconds", "For how long the component has not reached the newest revision.",
+			c.Lag(r.Time).Seconds(), "component", c.Component)
+	}
+}
+
+// dns counts the servers of the cluster's DNS, whichever program they run.
+func (g gauges) dns(s *model.Snapshot) {
+	svc, serving := s.Service(model.DNSService), 0
+	if svc == nil || !s.Complete {
+		return
+	}
+	for b := range svc.AllBackends() {
+		if b.Protocol == model.UDP && (b.Ready || b.Serving) {
+			serving++
+		}
+	}
+	g.set("minato_dns_service_endpoints", "Endpoints of kube-system/kube-dns that answer queries.", float64(serving))
+}
+
+func (g gauges) agents(s *model.Snapshot) {
+	for n := range s.Nodes() {
+		if n.Ready && s.LacksAgent(n.Name) {
+			g.set("minato_agent_missing", "1 for each node that is Ready and has no ready agent.", 1, "node", n.Name)
+		}
+	}
+}
+
+func (g gauges) addresses(r report.Pod) {
+	for _, a := range r.Addresses {
+		if a.Stranded() {
+			g.set("minato_address_unannounced", "1 for each load balancer address that no node can announce.", 1,
+				"address", a.Address.String(), "services", strings.Join(a.Services, ","))
+		}
+	}
+	for _, p := range r.Allocation.Pools {
+		labels := []string{"pool", p.Name, "family", p.Family()}
+		g.set("minato_pool_addresses", "Addresses that a pool can give.", float64(p.Size), labels...)
+		g.set("minato_pool_addresses_used", "Addresses of a pool that Services have.", float64(p.Used), labels...)
+	}
+	if len(r.Allocation.Pools) > 0 {
+		g.set("minato_services_without_address", "Services that wait for an address.", float64(r.Allocation.Waiting))
+	}
+}
+
+// certificates exports the earliest end of the certificates of each object.
+func (g gauges) certificates(s *model.Snapshot) {
+	type object struct{ kind, namespace, name string }
+	earliest := map[object]time.Time{}
+	add := func(o object, certificates ...*model.Certificate) {
+		for _, c := range certificates {
+			if old, known := earliest[o]; c != nil && (!known || c.NotAfter.Before(old)) {
+				earliest[o] = c.NotAfter
+			}
+		}
+	}
+	add(object{kind: "default"}, s.DefaultCertificate)
+	for _, c := range s.Controllers {
+		add(object{kind: "default"}, c.DefaultCertificate)
+	}
+	for i := range s.Ingresses() {
+		for _, tls := range i.TLS {
+			if i.Served {
+				add(object{"Ingress", i.Name.Namespace, i.Name.Name}, tls.Certificate)
+			}
+		}
+	}
+	for gateway := range s.GatewayAPI.Gateways.Values() {
+		listeners := slices.Clone(gateway.Listeners)
+		for _, set := range gateway.Sets {
+			listeners = append(listeners, set.Listeners...)
+		}
+		for _, l := range listeners {
+			add(object{"Gateway", gateway.Name.Namespace, gateway.Name.Name}, l.Certificates...)
+		}
+	}
+	for o, end := range earliest {
+		g.set("minato_certificate_expiry_timestamp_seconds", "When the first certificate of an object ends.",
+			float64(end.Unix()), "kind", o.kind, "namespace", o.namespace, "name", o.name)
+	}
+}
