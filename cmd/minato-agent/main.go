@@ -146,6 +146,8 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 	fs.Var(pathValue{&cfg.HeartbeatKeyFile, flagfile.FilePath}, "heartbeat-key-file",
 		"`file` with a secret that all agents share. With it, connections and load balancer addresses avoid a failed node "+
 			"after a second")
+	fs.Var(pathValue{&cfg.ControllerDir, flagfile.Path}, "controller-dir",
+		"`folder` with the Secret minato-shared. With it, the agents leave the work for the whole cluster to the controller")
 	fs.Func("take-over-class", "also serve the Ingresses of these `classes`, such as nginx, whose own controller is gone",
 		cfg.AddTakeOverClasses)
 	fs.Func("take-over-configmap",

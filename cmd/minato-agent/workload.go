@@ -11,18 +11,20 @@ import (
 	"path/filepath"
 	"slices"
 
+	"minato/deploy"
 	"minato/internal/model"
 	"minato/internal/run/agent"
 	"minato/internal/run/workload"
 	"minato/internal/source"
+	"minato/internal/statuswriter/shared"
 	"minato/internal/sys/version"
 )
 
 // workloadFlags defines the flags that only ordinary pods need.
 func workloadFlags(fs *flag.FlagSet, w *agent.Workload) {
-	fs.Func("workload", "`job` of this pod: agent (the default), dns or ingress", func(s string) error {
+	fs.Func("workload", "`job` of this pod: agent (the default), dns, ingress or controller", func(s string) error {
 		if w.Name = s; s != "" && s != "agent" && flagsOfPods[s] == nil {
-			return errors.New("the workloads are agent, dns and ingress")
+			return errors.New("the workloads are agent, dns, ingress and controller")
 		}
 		return nil
 	})
@@ -36,15 +38,19 @@ func workloadFlags(fs *flag.FlagSet, w *agent.Workload) {
 		})
 	fs.BoolVar(&w.IngressPods.HostPorts, "ingress-host-ports", false,
 		"the pods of --workload=ingress have the host ports 80 and 443")
+	fs.BoolVar(&w.CreateCRDs, "create-pool-crds", false,
+		"let --workload=controller create the CRDs of pools and of BGP that the cluster lacks")
 }
 
-// The flags that have an effect in the ordinary pods. Agents use all flags but onlyIngressPods.
+// The flags that have an effect in the ordinary pods. Agents use all flags but onlyPods.
 var (
 	allPods = []string{"workload", "config", "kubeconfig", "api-server", "node-name", "cluster-domain",
 		"metrics-address", "agent-namespace"}
 	onlyIngressPods = []string{"ingress-class", "ingress-service", "ingress-host-ports"}
+	onlyPods        = slices.Concat(onlyIngressPods, []string{"create-pool-crds"})
 	flagsOfPods     = map[string][]string{
-		"dns": slices.Concat(allPods, []string{"dns-clients", "state-dir"}),
+		"controller": {}, // it has the file of the agents, so no flag is a mistake
+		"dns":        slices.Concat(allPods, []string{"dns-clients", "state-dir"}),
 		"ingress": slices.Concat(allPods, onlyIngressPods, []string{"take-over-class", "take-over-configmap", "share-hosts",
 			"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
 			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name"}),
@@ -57,7 +63,7 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 	used, isPod := flagsOfPods[cfg.Workload.Name]
 	var metrics []netip.Addr
 	fs.Visit(func(f *flag.Flag) {
-		if isPod && !slices.Contains(used, f.Name) || !isPod && slices.Contains(onlyIngressPods, f.Name) {
+		if len(used) > 0 && !slices.Contains(used, f.Name) || !isPod && slices.Contains(onlyPods, f.Name) {
 			cfg.Log.Warn("this setting has no effect in this workload", "setting", f.Name,
 				"workload", cmp.Or(cfg.Workload.Name, "agent"))
 		}
@@ -83,6 +89,11 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 func podConfig(cfg agent.Config) (workload.Config, error) {
 	pod := workload.Config{Kubeconfig: cfg.Kubeconfig, APIServers: cfg.APIServers, Domain: cfg.DNS.Domain, Log: cfg.Log,
 		Name: cmp.Or(os.Getenv("POD_NAME"), cfg.NodeName), AgentNamespace: cfg.AgentNamespace}
+	if cfg.Workload.Name == "controller" {
+		var err error
+		pod.Controller, err = controllerConfig(cfg)
+		return pod, err
+	}
 	for _, text := range elements(os.Getenv("POD_IPS")) {
 		a, err := netip.ParseAddr(text)
 		if err != nil {
@@ -108,4 +119,19 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 	}
 	pod.Ingress = &i
 	return pod, nil
+}
+
+func controllerConfig(cfg agent.Config) (c *workload.Controller, err error) {
+	c = &workload.Controller{NodeName: cfg.NodeName, Dir: shared.Dir(cfg.ControllerDir), MetalLBMetrics: cfg.MetalLBMetrics}
+	if cfg.Components.LoadBalancer {
+		c.Pools = &cfg.LoadBalancing
+	}
+	if cfg.Workload.CreateCRDs {
+		c.CRDs = deploy.CRDs()
+	}
+	if _, err := os.Stat(cfg.HeartbeatKeyFile); err != nil { // the controller makes one
+		return c, nil
+	}
+	c.HeartbeatKey, err = cfg.HeartbeatKey()
+	return c, err
 }

@@ -16,7 +16,8 @@ agent:
   config: {}
   # Makes the namespace of the address pools if it is missing, and limits the rights to pods and ConfigMaps to it.
   createPoolNamespace: true
-  createHeartbeatKey: true # makes the Secret minato-heartbeat, and keeps the key that it has
+  poolNamespaceExists: false # for `helm template`, which cannot see it: do not make it, but limit the rights to it
+  createHeartbeatKey: true # false: the agents use the Secret minato-heartbeat if you have made one
   resources:
     requests: {cpu: 50m, memory: 64Mi}
   nodeSelector: {}
@@ -27,6 +28,20 @@ agent:
   env: [] # as in a container, such as [{name: GOMEMLIMIT, value: 200MiB}]
   priorityClassName: "" # default: system-node-critical
   updateStrategy: {} # default: a new agent starts beside the old one, on one node at a time
+
+# The Deployment minato-controller allocates addresses, so that nodes need no right to do so. It uses agent.config.
+controller:
+  enabled: true # without it, or with dns or ingress in agent.components, the agents elect a leader
+  createPoolCRDs: false # create those that are missing. They are never changed or deleted
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+  nodeSelector: {}
+  tolerations: [] # beside those for the control plane and for new nodes
+  affinity: {} # default: it prefers the control plane
+  podLabels: {}
+  podAnnotations: {}
+  env: []
+  priorityClassName: "" # default: system-cluster-critical
 
 # The Deployment kube-system/minato-dns. It gets no queries until `minato migrate cluster --switch dns`.
 dns:

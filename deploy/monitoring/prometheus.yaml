@@ -6,7 +6,7 @@ scrape_configs:
   - role: pod
     namespaces: {names: [kube-system, minato-system]}
   relabel_configs:
-  - {source_labels: [__meta_kubernetes_pod_label_app_kubernetes_io_name], regex: minato-(agent|dns|ingress), action: keep}
+  - {source_labels: [__meta_kubernetes_pod_label_app_kubernetes_io_name], regex: minato-(agent|dns|ingress|controller), action: keep}
   - {source_labels: [__meta_kubernetes_pod_container_port_name], regex: "|metrics", action: keep}
   # Agents declare no ports.
   - source_labels: [__meta_kubernetes_pod_container_port_name, __meta_kubernetes_pod_ip]

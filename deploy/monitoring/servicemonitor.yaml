@@ -21,7 +21,7 @@ metadata:
 spec:
   namespaceSelector: {matchNames: [kube-system, minato-system]}
   selector:
-    matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [minato-dns, minato-ingress]}]
+    matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [minato-dns, minato-ingress, minato-controller]}]
   podMetricsEndpoints:
   - port: metrics
     honorLabels: true

@@ -11,6 +11,9 @@ const (
 	HeartbeatPort = 10262 // UDP
 )
 
+// ControllerPort has the probes and the metrics of the controller, in the network of its node.
+const ControllerPort = 10263
+
 // DNSMetricsPort is where DNS pods have their metrics, as those of CoreDNS do.
 const DNSMetricsPort = 9153
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -23,8 +24,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Pod is DNS or Ingress in an ordinary pod. It needs no privileges, and programs nothing. Its methods may be called
-// from any goroutine.
+// Pod is DNS or Ingress in an ordinary pod; with neither, it is the controller. It needs no privileges, and programs
+// nothing. Its methods may be called from any goroutine.
 type Pod struct {
 	node     *Node
 	metrics  http.Handler
@@ -35,9 +36,9 @@ type Pod struct {
 	process  atomic.Pointer[corefile.Process] // never nil
 }
 
-// NewPod makes a Pod with either DNS or Ingress, and starts nothing of it. The Config's Node has the pod's addresses
-// and no name, because the clients are on all nodes. The first of the MetricsAddrs counts; without one, all addresses
-// serve the metrics.
+// NewPod makes a Pod, and starts nothing of it. The Config's Node has the pod's addresses and no name, because the
+// clients are on all nodes. The first of the MetricsAddrs counts. Without one, all addresses serve the metrics, but in
+// the controller only the loopback does.
 func NewPod(cfg Config) (*Pod, error) {
 	n := &Node{cfg: cfg}
 	p := &Pod{node: n}
@@ -52,7 +53,7 @@ func NewPod(cfg Config) (*Pod, error) {
 		metrics.MustRegister(d.server)
 		n.serve("DNS", p.onceComplete(d.restored, d.server.Run))
 		n.run("names on disk", p.onceComplete(false, d.lastGood.Run))
-	} else {
+	} else if cfg.Ingress != nil {
 		if err := n.openIngress(); err != nil {
 			return nil, err
 		}
@@ -95,7 +96,10 @@ func (readiness) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish waits for a valid Corefile, because a new pod has no earlier one. So a rollout keeps the pods that have.
 func (r readiness) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
-	complete := next.IngressesKnown && next.GatewayAPI.Known
+	complete := next.Complete
+	if r.node.ingress != nil {
+		complete = next.IngressesKnown && next.GatewayAPI.Known
+	}
 	if d := r.node.cfg.DNS; d != nil {
 		process := d.corefile.Process()
 		r.process.Store(&process)
@@ -119,8 +123,11 @@ func (p *Pod) Ready() error {
 		if ok, reason := d.server.Ready(); !ok {
 			return errors.New(reason)
 		}
-	case !p.node.ingress.Listening() || !p.node.ingress.GatewaysSettled():
+	case p.node.ingress != nil && (!p.node.ingress.Listening() || !p.node.ingress.GatewaysSettled()):
 		return errors.New("the HTTP proxy does not listen; see the log")
+	}
+	if ready := p.node.cfg.Ready; ready != nil {
+		return ready()
 	}
 	return nil
 }
@@ -166,6 +173,13 @@ func (p *Pod) httpAddresses() map[string]bool {
 	cfg, host, port := &p.node.cfg, "", model.MetricsPort
 	if len(cfg.MetricsAddrs) > 0 && !cfg.MetricsAddrs[0].IsUnspecified() {
 		host = cfg.MetricsAddrs[0].String()
+	}
+	if cfg.DNS == nil && cfg.Ingress == nil { // in the network of a node, whose agent has the usual ports
+		port := strconv.Itoa(model.ControllerPort)
+		if len(cfg.MetricsAddrs) > 0 && host == "" {
+			return map[string]bool{":" + port: true}
+		}
+		return map[string]bool{"127.0.0.1:" + port: true, net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port): true}
 	}
 	if cfg.DNS != nil {
 		port = model.DNSMetricsPort

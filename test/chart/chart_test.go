@@ -2,6 +2,9 @@ package chart
 
 import (
 	"fmt"
+	"maps"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -60,7 +63,7 @@ func TestTheChartFindsTheSettingsOfTheAgents(t *testing.T) {
 
 func TestTheHeartbeatKeyIsMadeOnceAndKept(t *testing.T) {
 	key := func(cluster ...string) string {
-		all := installation{cluster: cluster}.objects(t)
+		all := installation{cluster: append(cluster, systemNamespace())}.objects(t)
 		return string(get[*corev1.Secret](t, all, "Secret minato-system/minato-heartbeat").Data["key"])
 	}
 	if a, b := key(), key(); a == b || len(a) < 32 {
@@ -68,6 +71,24 @@ func TestTheHeartbeatKeyIsMadeOnceAndKept(t *testing.T) {
 	}
 	if got := key(object("v1", "Secret", "minato-system/minato-heartbeat", "data: {key: b2xk}")); got != "old" {
 		t.Errorf("an upgrade changes the key to %q", got)
+	}
+	if got := key(object("v1", "Secret", "minato-system/minato-shared", "data: {heartbeat-key: b2xk}")); got != "old" {
+		t.Errorf("Helm changes the controller's key to %q", got)
+	}
+}
+
+// systemNamespace is in every cluster.
+func systemNamespace() string { return object("v1", "Namespace", "/kube-system", "spec: {}") }
+
+func TestWithoutAClusterTheChartMakesTheSameObjectsEachTime(t *testing.T) {
+	for _, values := range []string{"", "controller: {enabled: false}", "monitoring: {monitors: true, alerts: true}"} {
+		if i := (installation{values: values}); !reflect.DeepEqual(i.objects(t), i.objects(t)) {
+			t.Errorf("the objects differ with %q", values)
+		}
+	}
+	volumes := installation{}.objects(t).pods()["DaemonSet minato-system/minato-agent"].Spec.Volumes
+	if key := volumes[1].Secret; key.SecretName != "minato-shared" || key.Optional != nil {
+		t.Errorf("the agents do not wait for the controller's key: %+v", key)
 	}
 }
 
@@ -83,8 +104,11 @@ func TestNoPaidLoadBalancerIsMadeUnasked(t *testing.T) {
 		"a cloud":    {installation{cluster: cloud}, "NodePort"},
 		"a cloud whose controller has not started": {installation{
 			cluster: node("{taints: [{key: node.cloudprovider.kubernetes.io/uninitialized}]}")}, "NodePort"},
-		"no cluster to ask": {installation{}, "NodePort"},
-		"asked for":         {installation{cluster: cloud, values: "ingress: {service: {type: LoadBalancer}}"}, "LoadBalancer"},
+		"no cluster to ask":       {installation{}, "LoadBalancer"},
+		"a cluster without Nodes": {installation{cluster: []string{systemNamespace()}}, "NodePort"},
+		"the version of a cloud":  {installation{version: "v1.31.2-eks-7f9249a"}, "NodePort"},
+		"an API of a cloud":       {installation{apis: []string{"networking.gke.io/v1"}}, "NodePort"},
+		"asked for":               {installation{cluster: cloud, values: "ingress: {service: {type: LoadBalancer}}"}, "LoadBalancer"},
 		"it exists": {installation{cluster: []string{cloud[0],
 			object("v1", "Service", "minato-system/minato-ingress", "spec: {type: LoadBalancer}")}}, "LoadBalancer"},
 	} {
@@ -103,7 +127,8 @@ func TestTheNamespaceOfThePoolsIsMadeIfItIsMissingAndNeverDeleted(t *testing.T) 
 		t.Errorf("`helm uninstall` would delete it: %v", got)
 	}
 	for name, i := range map[string]installation{"the plain manifests": plain(t),
-		"a cluster that has it": {cluster: []string{object("v1", "Namespace", "/metallb-system", "spec: {}")}}} {
+		"values that say that it exists": {values: "agent: {poolNamespaceExists: true}"},
+		"a cluster that has it":          {cluster: []string{object("v1", "Namespace", "/metallb-system", "spec: {}")}}} {
 		if i.objects(t)[key] != nil {
 			t.Errorf("it is made with %s", name)
 		}
@@ -122,16 +147,14 @@ func TestOnlyPodsGetTheLabelOfDNSAndOnlyOnRequest(t *testing.T) {
 
 func TestEachWorkloadCanBeInstalledAlone(t *testing.T) {
 	const noAgents, noDNS, noIngress = "agent: {components: null}\n", "dns: {enabled: false}\n", "ingress: {enabled: false}\n"
-	for values, want := range map[string]string{noDNS + noIngress: "DaemonSet minato-system/minato-agent",
-		noAgents + noIngress: "Deployment kube-system/minato-dns", noAgents + noDNS: "Deployment minato-system/minato-ingress"} {
-		var got []string
-		for key := range (installation{values: values}).objects(t) {
-			if strings.HasPrefix(key, "DaemonSet") || strings.HasPrefix(key, "Deployment") {
-				got = append(got, key)
-			}
-		}
-		if len(got) != 1 || got[0] != want {
-			t.Errorf("with %q: %v, want only %s", values, got, want)
+	for values, want := range map[string][]string{
+		noDNS + noIngress: {"DaemonSet minato-system/minato-agent", "Deployment minato-system/minato-controller"},
+		noDNS + noIngress + "controller: {enabled: false}": {"DaemonSet minato-system/minato-agent"},
+		noAgents + noIngress: {"Deployment kube-system/minato-dns"},
+		noAgents + noDNS:     {"Deployment minato-system/minato-ingress"},
+	} {
+		if got := slices.Sorted(maps.Keys(installation{values: values}.objects(t).pods())); !slices.Equal(got, want) {
+			t.Errorf("with %q: %v, want %v", values, got, want)
 		}
 	}
 }
@@ -153,6 +176,7 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 	for want, i := range map[string]installation{
 		"a Service of type ClusterIP":     {values: "ingress: {service: {type: ClusterIP, nodePorts: {http: 30080}}}"},
 		"no such alert":                   {values: "monitoring: {alerts: true, disabledAlerts: [PoolFull]}"},
+		"have no controller":              {values: "controller: {enabled: false, createPoolCRDs: true}"},
 		"neither autoscaling":             {values: "ingress: {kind: DaemonSet, autoscaling: {enabled: true}}"},
 		"'replica' not allowed":           {values: "dns: {replica: 3}"},
 		"/image/repository":               {values: "image: {repository: 'registry.test:5000/agent@sha256:1'}"},

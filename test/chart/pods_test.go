@@ -27,7 +27,7 @@ func TestEveryWorkloadTakesTheUsualValuesOfPods(t *testing.T) {
   env: [{name: GOGC, value: "50"}], priorityClassName: high, affinity: {podAntiAffinity: {}, nodeAffinity: {
     requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
       {matchExpressions: [{key: a, operator: Exists}]}, {matchExpressions: [{key: b, operator: Exists}]}]}}}}`
-	all := installation{values: "agent: &pods " + values + "\ndns: *pods\ningress: *pods"}.objects(t)
+	all := installation{values: "agent: &pods " + values + "\ndns: *pods\ningress: *pods\ncontroller: *pods"}.objects(t)
 	for key, pod := range all.pods() {
 		env := pod.Spec.Containers[0].Env
 		if pod.Labels["team"] != "net" || pod.Labels["app.kubernetes.io/name"] == "other" || pod.Annotations["note"] != "a: b" ||

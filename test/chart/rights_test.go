@@ -37,17 +37,18 @@ func (all objects) rules(t *testing.T, account string) (rules []rbacv1.PolicyRul
 
 func TestEachWorkloadHasOnlyTheRightsOfItsJob(t *testing.T) {
 	const agent, dns, ingress = "minato-system/minato-agent", "kube-system/minato-dns", "minato-system/minato-ingress"
+	const controller = "minato-system/minato-controller"
 	all := installation{}.objects(t)
 	for resource, want := range map[string][]string{
-		"endpointslices":   {agent, dns, ingress},
-		"secrets":          {agent, ingress}, // the agent only in the namespace of the pools
+		"endpointslices":   {agent, dns, ingress, controller},
+		"secrets":          {agent, ingress, controller}, // but for Ingress, only in the namespace of the pools
 		"ingresses/status": {ingress},
 		"gateways/status":  {ingress},
-		"services/status":  {agent},
+		"services/status":  {controller},
 		"*":                nil,
 	} {
 		var got []string
-		for _, account := range []string{agent, dns, ingress} {
+		for _, account := range []string{agent, dns, ingress, controller} {
 			if slices.ContainsFunc(all.rules(t, account), func(r rbacv1.PolicyRule) bool {
 				return slices.Contains(r.Resources, resource)
 			}) {
@@ -59,6 +60,28 @@ func TestEachWorkloadHasOnlyTheRightsOfItsJob(t *testing.T) {
 		}
 	}
 }
+
+func TestNodesWriteOnlyEventsAndTheirOwnLeases(t *testing.T) {
+	for _, values := range []string{"", "agent: {createPoolNamespace: false, poolNamespaceExists: true}"} {
+		all := installation{values: values}.objects(t)
+		for _, r := range all.rules(t, "minato-system/minato-agent") {
+			writes := slices.ContainsFunc(r.Verbs, func(v string) bool { return v != "get" && v != "list" && v != "watch" })
+			if writes && r.Resources[0] != "events" && (r.Resources[0] != "leases" || r.ResourceNames == nil) {
+				t.Errorf("with %q, nodes may %v %v", values, r.Verbs, r.Resources)
+			}
+		}
+		for key, object := range all {
+			if r, ok := object.(*rbacv1.ClusterRole); ok && slices.ContainsFunc(r.Rules, namesPods) {
+				t.Errorf("with %q, %s has a right to pods", values, key)
+			}
+		}
+		if slices.ContainsFunc(get[*rbacv1.Role](t, all, "Role kube-system/minato-kube-proxy").Rules, namesPods) {
+			t.Errorf("with %q, nodes may list the pods of kube-system", values)
+		}
+	}
+}
+
+func namesPods(r rbacv1.PolicyRule) bool { return slices.Contains(r.Resources, "pods") }
 
 func TestTheRightsToPasswordsAreBoundOnlyInTheNamespaceOfThePools(t *testing.T) {
 	const manual = "agent: {createPoolNamespace: false}"

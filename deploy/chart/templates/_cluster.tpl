@@ -43,13 +43,18 @@
 
 {{/*
 The type for `auto` of the Service .name. A Service that exists keeps its type. A cloud controller sets the providerID
-of Nodes, and taints them until then. If no Node can be seen, the cluster may be in a cloud too.
+of Nodes, and taints them until then. If no Node can be seen, the version and the APIs show some clouds.
 */}}
 {{- define "minato.serviceType" -}}
 {{- $type := lookup "v1" "Service" .root.Release.Namespace .name | dig "spec" "type" "" -}}
 {{- if not $type -}}
   {{- $nodes := (lookup "v1" "Node" "" "").items -}}
-  {{- $type = ternary "NodePort" "LoadBalancer" (empty $nodes) -}}
+  {{- $type = "LoadBalancer" -}}
+  {{- $known := .root.Capabilities -}}
+  {{- if and (empty $nodes) (or (include "minato.connected" .root) (regexMatch "-(eks|gke|aliyun|tke)" $known.KubeVersion.Version)
+        (regexMatch `(k8s\.aws|gke\.io|azure\.com|digitalocean\.com|oraclecloud\.com)/` (toJson $known.APIVersions))) -}}
+    {{- $type = "NodePort" -}}
+  {{- end -}}
   {{- range $nodes -}}
     {{- if or (not (regexMatch "^((k3s|rke2|kind|talos|metal3)://|$)" (.spec.providerID | default "")))
           (toJson .spec.taints | contains "node.cloudprovider.kubernetes.io/uninitialized") -}}
@@ -58,4 +63,32 @@ of Nodes, and taints them until then. If no Node can be seen, the cluster may be
   {{- end -}}
 {{- end -}}
 {{- $type -}}
+{{- end -}}
+
+{{/* The namespace of the pools. */}}
+{{- define "minato.pools" -}}
+{{- index .Values.agent.config "pool-namespace" | default "metallb-system" -}}
+{{- end -}}
+
+{{/* "true" if that namespace will exist, so that rights can be limited to it. */}}
+{{- define "minato.poolsKnown" -}}
+{{- $pools := include "minato.pools" . -}}
+{{- if or .Values.agent.createPoolNamespace .Values.agent.poolNamespaceExists (eq $pools .Release.Namespace)
+      (lookup "v1" "Namespace" "" $pools) }}true{{ end -}}
+{{- end -}}
+
+{{/*
+"true" if there is a controller. Agents with dns or ingress elect a leader, and so do those whose rights in the
+namespace of the pools are bound by hand.
+*/}}
+{{- define "minato.controller" -}}
+{{- $components := .Values.agent.components | default list -}}
+{{- if and $components (ne (toString (.Values.controller | default dict).enabled) "false")
+      (not (without $components "proxy" "loadbalancer"))
+      (or (not (has "loadbalancer" $components)) (include "minato.poolsKnown" .)) }}true{{ end -}}
+{{- end -}}
+
+{{/* "true" if the chart can ask a cluster. Only then can a random key stay the same. */}}
+{{- define "minato.connected" -}}
+{{- if lookup "v1" "Namespace" "" "kube-system" }}true{{ end -}}
 {{- end -}}

@@ -40,7 +40,8 @@ imagePullSecrets:
 {{- end }}
 {{- end -}}
 
-{{/* A binding of the role .role to the account .account in .in. With .namespace, it is a Role there. */}}
+{{/* A binding of the role .role to the account .account in .in. With .namespace, it is a Role there. Optional: also, a
+second account. */}}
 {{- define "minato.binding" -}}
 {{- $kind := ternary "ClusterRole" "Role" (empty .namespace) -}}
 apiVersion: rbac.authorization.k8s.io/v1
@@ -51,7 +52,8 @@ metadata:
   namespace: {{ . }}
   {{- end }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ .role }}}
-subjects: [{kind: ServiceAccount, name: {{ .account }}, namespace: {{ .in }}}]
+subjects: [{kind: ServiceAccount, name: {{ .account }}, namespace: {{ .in }}}
+  {{- with .also }}, {kind: ServiceAccount, name: {{ . }}, namespace: {{ $.in }}}{{ end }}]
 {{- end -}}
 
 {{/*

@@ -32,3 +32,28 @@
 {{- define "minato.agentBinding" -}}
 {{- include "minato.binding" (merge (dict "account" "minato-agent" "in" .root.Release.Namespace) .) -}}
 {{- end -}}
+
+{{/* The same, and to the controller's account if there is one. */}}
+{{- define "minato.sharedBinding" -}}
+{{- include "minato.agentBinding" (merge (dict "also" (and (include "minato.controller" .root) "minato-controller")) .) -}}
+{{- end -}}
+
+{{/* The rights of the process that allocates addresses: for the cluster, and in the namespace of the pools. */}}
+{{- define "minato.addressRules" -}}
+- apiGroups: [""]
+  resources: [services/status] # holds the addresses that a load balancer has got
+  verbs: [patch]
+{{- end -}}
+
+{{- define "minato.poolStatusRules" -}}
+- apiGroups: [metallb.io]
+  resources: [ipaddresspools/status] # shows how many addresses are in use
+  verbs: [patch]
+{{- end -}}
+
+{{- define "minato.announcedRules" -}}
+- apiGroups: [metallb.io]
+  # They show which nodes announce a Service.
+  resources: [servicebgpstatuses, servicebgpstatuses/status, servicel2statuses, servicel2statuses/status]
+  verbs: [get, list, watch, create, update, patch, delete]
+{{- end -}}

@@ -10,6 +10,7 @@
   {{- $_ := set . "matchExpressions" (append (.matchExpressions | default list) $on) -}}
 {{- end -}}
 {{- $_ := set $pods "affinity" $affinity -}}
+{{- $controller := include "minato.controller" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -63,6 +64,9 @@ spec:
         - --config=/etc/minato-agent/agent.yaml
         - --node-name=$(NODE_NAME)
         - --heartbeat-key-file=/etc/minato-heartbeat/key
+        {{- if $controller }}
+        - --controller-dir=/etc/minato-shared
+        {{- end }}
         {{- if and (has "ingress" .Values.agent.components)
               (not (include "minato.gatewayAPI" (dict "root" . "values" .Values.ingress))) }}
         - --gateway-api=false
@@ -97,14 +101,26 @@ spec:
         volumeMounts:
         - {name: config, mountPath: /etc/minato-agent, readOnly: true}
         - {name: heartbeat, mountPath: /etc/minato-heartbeat, readOnly: true}
+        {{- if $controller }}
+        - {name: shared, mountPath: /etc/minato-shared, readOnly: true}
+        {{- end }}
         - {name: state, mountPath: /var/lib/minato-agent}
         - {name: settings, mountPath: /host/proc/sys/net}
         - {name: xtables-lock, mountPath: /run/xtables.lock}
       volumes:
       - name: config
         configMap: {name: minato-agent}
+      {{- if and $controller .Values.agent.createHeartbeatKey (not (include "minato.connected" .)) }}
+      - name: heartbeat # the pod waits until the controller has made the key
+        secret: {secretName: minato-shared, items: [{key: heartbeat-key, path: key}]}
+      {{- else }}
       - name: heartbeat # docs/guides/loadbalancer.md says how to create this Secret
         secret: {secretName: minato-heartbeat, optional: true}
+      {{- end }}
+      {{- if $controller }}
+      - name: shared
+        secret: {secretName: minato-shared, optional: true}
+      {{- end }}
       - name: state # by which an agent takes over from another
         hostPath: {path: /var/lib/minato-agent, type: DirectoryOrCreate}
       - name: settings # how long idle connections are remembered; the container's own /proc/sys is read-only

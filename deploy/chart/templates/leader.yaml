@@ -1,4 +1,4 @@
-{{- if without (.Values.agent.components | default list) "proxy" -}}
+{{- if and (without (.Values.agent.components | default list) "proxy") (not (include "minato.controller" .)) -}}
 # Work for the whole cluster, which one agent does at a time.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -1,13 +1,14 @@
 {{- if has "loadbalancer" .Values.agent.components -}}
-{{- $pools := index .Values.agent.config "pool-namespace" | default "metallb-system" -}}
+{{- $pools := include "minato.pools" . -}}
+{{- $controller := include "minato.controller" . -}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: minato-loadbalancer
 rules:
-- apiGroups: [""]
-  resources: [services/status] # holds the addresses that a load balancer has got
-  verbs: [patch]
+{{- if not $controller }}
+{{ include "minato.addressRules" . }}
+{{- end }}
 - apiGroups: [metallb.io]
   # Those in other namespaces get an Event.
   resources: [ipaddresspools, l2advertisements, bgpadvertisements, bgppeers, bfdprofiles, communities]
@@ -17,19 +18,22 @@ rules:
   resourceNames: [ipaddresspools.metallb.io, l2advertisements.metallb.io, bgpadvertisements.metallb.io,
     bgppeers.metallb.io, bfdprofiles.metallb.io, communities.metallb.io]
   verbs: [watch]
-{{- if .Values.agent.createPoolNamespace }}
+{{- if include "minato.poolsKnown" . }}
 {{- $namespace := lookup "v1" "Namespace" "" $pools }}
-{{- if and (ne $pools .Release.Namespace)
+{{- if and .Values.agent.createPoolNamespace (not .Values.agent.poolNamespaceExists) (ne $pools .Release.Namespace)
       (or (not $namespace) (eq .Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $namespace))) }}
 ---
 apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ $pools }}
-  annotations: {helm.sh/resource-policy: keep} # it holds the user's pools
+  annotations: # it holds the user's pools
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    kustomize.toolkit.fluxcd.io/prune: disabled
 {{- end }}
 ---
-{{ include "minato.agentBinding" (dict "root" . "role" "minato-pools" "namespace" $pools) }}
+{{ include "minato.sharedBinding" (dict "root" . "role" "minato-pools" "namespace" $pools) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -45,11 +49,11 @@ rules:
   resources: [configmaps] # MetalLB's old format of the pools
   resourceNames: [config]
   verbs: [get, list, watch]
-- apiGroups: [metallb.io]
-  resources: [ipaddresspools/status] # shows how many addresses are in use
-  verbs: [patch]
+{{- if not $controller }}
+{{ include "minato.poolStatusRules" . }}
+{{- end }}
 ---
-{{ include "minato.agentBinding" (dict "root" . "role" "minato-loadbalancer") }}
+{{ include "minato.sharedBinding" (dict "root" . "role" "minato-loadbalancer") }}
 ---
 # With it, the agents reset their BGP sessions one after the other when a BGPPeer has changed.
 apiVersion: coordination.k8s.io/v1
@@ -82,11 +86,10 @@ rules:
 - apiGroups: [""]
   resources: [secrets] # the passwords of BGPPeers
   verbs: [list, watch]
-- apiGroups: [metallb.io]
-  # They show which nodes announce a Service.
-  resources: [servicebgpstatuses, servicebgpstatuses/status, servicel2statuses, servicel2statuses/status]
-  verbs: [get, list, watch, create, update, patch, delete]
-{{- if or .Values.agent.createPoolNamespace (eq $pools .Release.Namespace) (lookup "v1" "Namespace" "" $pools) }}
+{{- if not $controller }}
+{{ include "minato.announcedRules" . }}
+{{- end }}
+{{- if include "minato.poolsKnown" . }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -94,6 +97,10 @@ metadata:
   name: minato-pool-namespace
   namespace: {{ $pools }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: minato-pool-namespace}
-subjects: [{kind: ServiceAccount, name: minato-agent, namespace: {{ .Release.Namespace }}}]
+subjects:
+- {kind: ServiceAccount, name: minato-agent, namespace: {{ .Release.Namespace }}}
+{{- if $controller }}
+- {kind: ServiceAccount, name: minato-controller, namespace: {{ .Release.Namespace }}}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -21,7 +21,7 @@ metadata: {{ merge (dict "name" "minato-pods") $metadata | toJson }}
 spec:
   namespaceSelector: {matchNames: {{ list "kube-system" .Release.Namespace | uniq | toJson }}}
   selector:
-    matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [minato-dns, minato-ingress]}]
+    matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [minato-dns, minato-ingress, minato-controller]}]
   podMetricsEndpoints:
   - port: metrics
     honorLabels: true

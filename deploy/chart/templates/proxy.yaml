@@ -19,7 +19,7 @@ rules:
   verbs: [list, watch]
 {{ include "minato.eventRules" . }}
 ---
-{{ include "minato.agentBinding" (dict "root" . "role" "minato-proxy") }}
+{{ include "minato.sharedBinding" (dict "root" . "role" "minato-proxy") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -31,9 +31,10 @@ rules:
   resources: [configmaps] # kube-proxy's settings are the defaults
   resourceNames: [kube-proxy, kube-proxy-config]
   verbs: [get]
-- apiGroups: [""]
-  resources: [pods] # kube-proxy's rules are leftovers only if it no longer runs on the node
-  verbs: [list]
+- apiGroups: [apps]
+  resources: [daemonsets] # kube-proxy's rules are leftovers only if it no longer runs
+  resourceNames: [kube-proxy]
+  verbs: [get]
 ---
 {{ include "minato.agentBinding" (dict "root" . "role" "minato-kube-proxy" "namespace" "kube-system") }}
 ---

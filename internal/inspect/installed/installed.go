@@ -81,9 +81,10 @@ func (c *Cluster) Close() { c.pods.CloseIdleConnections() }
 
 // The workloads. Their pods have the label nameLabel with "minato-" before this name, and a container of this name.
 const (
-	Agent   = "agent"
-	DNS     = "dns"
-	Ingress = "ingress"
+	Agent      = "agent"
+	DNS        = "dns"
+	Ingress    = "ingress"
+	Controller = "controller"
 
 	nameLabel = "app.kubernetes.io/name"
 )
@@ -171,7 +172,7 @@ func (c *Cluster) list(ctx context.Context, namespace string) (all []Pod, err er
 	ctx, cancel := context.WithTimeout(ctx, c.longTimeout())
 	defer cancel()
 	list, err := c.api.CoreV1().Pods(namespace).List(ctx,
-		metav1.ListOptions{LabelSelector: nameLabel + " in (minato-agent,minato-dns,minato-ingress)"})
+		metav1.ListOptions{LabelSelector: nameLabel + " in (minato-agent,minato-dns,minato-ingress,minato-controller)"})
 	if err != nil {
 		return nil, fmt.Errorf("look for the pods of minato: %w", err)
 	}

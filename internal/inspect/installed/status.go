@@ -154,7 +154,8 @@ func (p PodStatus) judge(served bool) (state string, healthy bool) {
 }
 
 // election names the pods among which a pod stands for election. It is empty for an agent that is only a proxy.
-func (p PodStatus) election() string {
+// With a controller, the agents depend on its election.
+func (p PodStatus) election(controlled bool) string {
 	switch {
 	case p.Workload == DNS:
 		return "the DNS pods"
@@ -162,6 +163,8 @@ func (p PodStatus) election() string {
 		return "the Ingress pods of class " + p.Class
 	case p.Report != nil && slices.Equal(p.Report.Jobs, []string{report.Proxy}):
 		return ""
+	case controlled:
+		return "the pods of minato-controller"
 	}
 	return "the agents"
 }
@@ -169,8 +172,11 @@ func (p PodStatus) election() string {
 // leaderless names the workloads of which all pods have answered, and none leads.
 func leaderless(pods []PodStatus) (problems []string) {
 	mayLead := map[string]bool{}
+	controlled := slices.ContainsFunc(pods, func(p PodStatus) bool {
+		return p.Workload == Controller || p.Report != nil && p.Report.Controlled
+	})
 	for _, p := range pods {
-		if e := p.election(); e != "" && p.NotRunning == "" {
+		if e := p.election(controlled); e != "" && p.NotRunning == "" {
 			mayLead[e] = mayLead[e] || p.Report == nil || p.Report.Leader
 		}
 	}
@@ -224,7 +230,7 @@ func (s *Status) joinAddresses() {
 		if !p.Report.Does(report.LoadBalancer) {
 			continue
 		}
-		answered[p.Node] = true
+		answered[p.Node] = answered[p.Node] || isAgent(p.Pod)
 		for _, a := range p.Report.Addresses {
 			if a.BGP != nil {
 				routed[a.Address] = states.judge(*a.BGP)

@@ -15,6 +15,8 @@ const (
 	DNS          = "dns"
 	LoadBalancer = "loadbalancer"
 	Ingress      = "ingress"
+	// Controller does the work of the agents for the whole cluster. With LoadBalancer, it allocates addresses.
+	Controller = "controller"
 )
 
 // Pod is what an agent, a DNS pod or an Ingress pod says about itself.
@@ -27,6 +29,8 @@ type Pod struct {
 	Serving bool `json:"serving"`
 	Standby bool `json:"standby,omitempty"` // a newer agent has taken over the node
 	Leader  bool `json:"leader,omitempty"`
+	// Controlled says that an agent stands for no election, because there is a controller.
+	Controlled bool `json:"controlled,omitempty"`
 
 	Problems []Problem `json:"problems,omitempty"`
 	Warnings []Problem `json:"warnings,omitempty"` // they leave the pod healthy

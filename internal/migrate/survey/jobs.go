@@ -184,6 +184,9 @@ func judgeBalancer(c *Cluster, j *report.Job) {
 		j.Fail("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
 			"`kubectl describe daemonset` says why. The agents leave the addresses alone while MetalLB has pods")
 	}
+	if all := c.own(controllerName); j.Needed && !yields && len(all) > 0 && !slices.ContainsFunc(all, hasReadyPod) {
+		j.Fail("no pod of "+controllerName+" is ready, so new Services get no address", "`kubectl describe deployment` says why")
+	}
 }
 
 // podNetworkRoutes reports whether Calico or kube-router is set up to advertise load balancer addresses.

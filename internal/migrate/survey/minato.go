@@ -58,9 +58,7 @@ func checkMinato(c *checker) {
 		c.program(DNS, DNSName, "Deployment "+nameOf(d), state)
 	}
 	for _, component := range []Component{Proxy, DNS, LoadBalancer, Ingress} {
-		if component != LoadBalancer { // the agents are reported as the proxy
-			checkPods(c, component)
-		}
+		checkPods(c, component)
 		if command := c.ConfigMaps.unfinished(component); command != "" {
 			c.add(Differs, component, TopicUnfinished, "a move is under way, or was interrupted",
 				"finish it with `"+command+"`")

@@ -15,7 +15,7 @@ import (
 // TopicPods is the topic of findings about pods of minato that cannot start.
 const TopicPods = "pods"
 
-const ingressName = "minato-ingress"
+const ingressName, controllerName = "minato-ingress", "minato-controller"
 
 // podsOf returns the pods of one of minato's workloads, except those that have ended.
 func (all Pods) podsOf(workload string) []*corev1.Pod {
@@ -44,7 +44,8 @@ func runs(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !s
 
 // checkPods reports the first pod that cannot start. The others mostly have the same reason.
 func checkPods(c *checker, component Component) {
-	pods := c.MinatoPods.podsOf(map[Component]string{Proxy: AgentName, DNS: DNSName, Ingress: ingressName}[component])
+	pods := c.MinatoPods.podsOf(map[Component]string{Proxy: AgentName, DNS: DNSName, LoadBalancer: controllerName,
+		Ingress: ingressName}[component])
 	if i := slices.IndexFunc(pods, stuck); i >= 0 {
 		c.add(Blocks, component, TopicPods, "pod "+nameOf(pods[i])+" cannot start: "+whyStuck(pods[i]),
 			`correct the image or the settings; see "Troubleshooting" in docs/install.md`)
@@ -78,7 +79,7 @@ func (c *Cluster) AgentNeverStarted(node string) bool {
 
 // ownDeployments returns the Deployments of minato.
 func ownDeployments(c *Cluster) []*appsv1.Deployment {
-	all := c.ingressDeployments()
+	all := append(c.ingressDeployments(), c.own(controllerName)...)
 	if d := c.MinatoDNS(); d != nil {
 		all = append(all, d)
 	}

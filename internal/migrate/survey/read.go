@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -59,7 +60,7 @@ type Workloads struct {
 // ConfigMaps have the settings of the programs, by NAMESPACE/NAME. There are only those that the checks need.
 type ConfigMaps map[string]*corev1.ConfigMap
 
-// Pods are those of minato's three workloads.
+// Pods are those of minato's workloads.
 type Pods []corev1.Pod
 
 // Custom has the objects of other projects, by RESOURCE.GROUP.
@@ -183,7 +184,8 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 			c.Refusals = append(c.Refusals, list.Items...)
 		}
 	}
-	own := metav1.ListOptions{LabelSelector: NameLabel + " in (" + AgentName + "," + DNSName + "," + ingressName + ")"}
+	own := metav1.ListOptions{LabelSelector: NameLabel + " in (" +
+		strings.Join([]string{AgentName, DNSName, ingressName, controllerName}, ",") + ")"}
 	for _, namespace := range slices.Compact(namespaces) {
 		if list, err := client.CoreV1().Pods(namespace).List(ctx, own); c.found("minato's pods", err) {
 			c.MinatoPods = append(c.MinatoPods, list.Items...)

@@ -31,7 +31,8 @@ func neededValues(c *Cluster) (all []report.Fault) {
 		return all
 	}
 	oldProxy := len(c.KubeProxies())+len(c.StaticKubeProxies())+len(otherProxies(c)) > 0 || c.BuiltInKubeProxy()
-	if c.balancerSetting("api-server") == "" && (!oldProxy || len(c.KubeProxies()) > 0 && !AnyRuns(c.KubeProxies())) {
+	told := c.balancerSetting("api-server") != "" || slices.ContainsFunc(c.own(controllerName), hasReadyPod)
+	if !told && (!oldProxy || len(c.KubeProxies()) > 0 && !AnyRuns(c.KubeProxies())) {
 		need("without kube-proxy, the agent of a new node cannot find the API", "agent.config.api-server")
 	}
 	if pods := config.Networking.PodSubnet; pods != "" && !oldProxy && c.ConfigMaps.Data(System, "kube-proxy") == nil &&

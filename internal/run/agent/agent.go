@@ -7,7 +7,6 @@
 //	dns.go        the DNS server of this node
 //	heartbeat.go  which other nodes work
 //	leader.go     work for the whole cluster, which one agent does at a time
-//	links.go      the networks of this node, with which the leader compares the pools
 //	memory.go     what an agent keeps on disk for the next one
 //	replace.go    two agents on one node: the newer one takes over
 //	state.go      whether the agent has read all that it needs
@@ -46,6 +45,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
+	"minato/internal/statuswriter/shared"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/heap"
@@ -69,7 +69,9 @@ type Config struct {
 	MetalLBMetrics   bool // the metrics also have the names of MetalLB
 	// HeartbeatKeyFile has the key that all agents share. Without it, they send no heartbeats.
 	HeartbeatKeyFile string
-	AgentNamespace   string // has the Service and the Lease that say which agents and nodes are alive
+	// ControllerDir has the files of package shared. With it, the controller does the work for the whole cluster.
+	ControllerDir  string
+	AgentNamespace string // has the Service and the Lease that say which agents and nodes are alive
 	model.IngressPolicy
 	Ingress     route.Settings
 	Gateways    bool       // the component ingress also serves the GatewayClass minato
@@ -112,7 +114,10 @@ type agent struct {
 
 // start starts everything. If nothing is known of the node yet, it waits a moment for the API.
 func (a *agent) start() (err error) {
-	a.servers.Log = a.Log
+	if a.ControllerDir != "" && (a.Components.DNS || a.Components.Ingress) {
+		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
+	}
+	a.servers.Log, a.servers.More = a.Log, shared.Dir(a.ControllerDir).Servers
 	a.servers.Connecting = func(at netip.AddrPort) {
 		a.builder.Update(func(b *source.Batch) { b.ReserveAPI(at) })
 		a.connecting(at.Addr().Unmap())
@@ -122,7 +127,7 @@ func (a *agent) start() (err error) {
 	if err != nil {
 		return err
 	}
-	key, err := a.heartbeatKey()
+	key, err := a.HeartbeatKey()
 	if err != nil {
 		return err
 	}

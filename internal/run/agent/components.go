@@ -10,9 +10,10 @@ import (
 
 // Workload has the flags that make the process an ordinary pod, which package workload runs. An agent ignores them.
 type Workload struct {
-	Name         string // dns or ingress; empty or "agent": the agent of a node
+	Name         string // dns, ingress or controller; empty or "agent": the agent of a node
 	IngressClass string
 	IngressPods  statuswriter.IngressPods
+	CreateCRDs   bool // of the pools
 }
 
 // Components are the jobs that agents do. It is a flag.Value with text like "proxy,dns".

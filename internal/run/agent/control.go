@@ -19,7 +19,7 @@ func (a *agent) reportWaiting() { a.control.Set(a.process()) }
 // reportServing lets the control socket read the node, until the agent ends or hands the node over.
 func (a *agent) reportServing() {
 	p, jobs := a.process(), a.Components.names()
-	p.Node, p.Board, p.Leading = a.services, a.board, &a.leading
+	p.Node, p.Board, p.Leading, p.Controlled = a.services, a.board, &a.leading, a.ControllerDir != ""
 	if a.Components.Proxy {
 		p.Proxy = a.Proxy.Settings
 	}

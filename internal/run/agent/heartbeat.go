@@ -19,8 +19,8 @@ import (
 // Above that, only the conditions of the Nodes say which of them work.
 const mostHeartbeats = 100
 
-// heartbeatKey reads the key that all agents share; nil if there is none.
-func (c Config) heartbeatKey() ([]byte, error) {
+// HeartbeatKey reads the key that all agents share; nil if there is none.
+func (c Config) HeartbeatKey() ([]byte, error) {
 	if c.HeartbeatKeyFile == "" {
 		return nil, nil
 	}

@@ -4,19 +4,16 @@ import (
 	"context"
 
 	"minato/internal/model"
+	"minato/internal/run/allocator"
 	"minato/internal/statuswriter"
-	"minato/internal/statuswriter/announced"
 	"minato/internal/statuswriter/gateway"
 	"minato/internal/statuswriter/leader"
 )
 
-// lease is the same in every installation, so that two of them never allocate addresses at once.
-var lease = model.ObjectName{Namespace: "kube-system", Name: "minato"}
-
 // startLeader takes part in elections, if the components have work that only one agent of the cluster may do.
 func (a *agent) startLeader() {
-	if c := a.Components; c.DNS || c.LoadBalancer || c.Ingress {
-		election := leader.Election{Client: a.api.Client, Lease: lease, Name: a.NodeName, Candidates: a.candidates}
+	if c := a.Components; a.ControllerDir == "" && (c.DNS || c.LoadBalancer || c.Ingress) {
+		election := leader.Election{Client: a.api.Client, Lease: allocator.Lease(), Name: a.NodeName, Candidates: a.candidates}
 		a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.lead) })
 	}
 }
@@ -57,10 +54,11 @@ func (a *agent) lead(ctx context.Context) {
 	a.Log.Info("this agent is the leader")
 	a.leading.Store(true)
 	defer a.leading.Store(false)
-	work := []func(context.Context) error{statuswriter.NewEventRecorder(a.api, 0).Run}
+	services := allocator.Allocator{API: a.api, Builder: a.builder, Heard: a.heard, NodeName: a.NodeName}
 	if a.Components.LoadBalancer {
-		work = append(work, statuswriter.New(statuswriter.Config{API: a.api}).Run, a.followLinks, a.writeAnnounced)
+		services.Pools = &a.LoadBalancing
 	}
+	work := services.Writers()
 	if a.Components.Ingress {
 		work = append(work, statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api}).Run)
 	}
@@ -72,12 +70,6 @@ func (a *agent) lead(ctx context.Context) {
 			statuswriter.DNSOutageWriter{API: a.api, Port: a.DNS.Port}.Run)
 	}
 	a.api.RunAll(ctx, work...)
-}
-
-func (a *agent) writeAnnounced(ctx context.Context) error {
-	cfg := announced.Config{API: a.api, Namespace: a.LoadBalancing.Namespace()}
-	cfg.Source = a.heard
-	return announced.New(cfg).Run(ctx)
 }
 
 func (a *agent) writeGateways(ctx context.Context) error {

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/statuswriter/shared"
 	"minato/internal/sys/atomicfile"
 )
 
@@ -101,15 +102,8 @@ func (a *agent) know(s *model.Snapshot) memory {
 	if n := s.NodeNamed(a.NodeName); n != nil && len(n.Addrs) > 0 {
 		now.Addrs, now.PodCIDRs = n.Addrs, n.PodCIDRs
 	}
-	if svc := s.Service(model.APIService); svc != nil {
-		var servers []string
-		for b := range svc.AllBackends() {
-			servers = append(servers, b.Addr.String())
-		}
-		if len(servers) > 0 {
-			slices.Sort(servers)
-			now.Servers = slices.Compact(servers)
-		}
+	if servers := shared.ServersOf(s); len(servers) > 0 {
+		now.Servers = servers
 	}
 	return now
 }

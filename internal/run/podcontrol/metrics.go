@@ -32,7 +32,7 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 	g.health(r, p.Class)
 	g.dns(s)
 	g.addresses(r)
-	if r.Leader && slices.ContainsFunc(r.Jobs, func(job string) bool { return job != report.DNS && job != report.Ingress }) {
+	if r.Leader && (r.Does(report.Controller) || r.Does(report.Proxy) || r.Does(report.LoadBalancer)) {
 		g.agents(s)
 	}
 	if r.Leader && r.Does(report.Ingress) {
@@ -75,7 +75,10 @@ func (g gauges) health(r report.Pod, class string) {
 		if job == report.Ingress {
 			of = class
 		}
-		g.set("minato_serving", "1 if the process is ready for a job.", number(!faults[notReady]), "component", job, "class", of)
+		if job != report.LoadBalancer || !r.Does(report.Controller) { // the controller announces nothing
+			g.set("minato_serving", "1 if the process is ready for a job.", number(!faults[notReady]),
+				"component", job, "class", of)
+		}
 		g.set("minato_leader", "1 if the process does a job's work for the whole cluster.", number(r.Leader),
 			"component", job, "class", of)
 	}

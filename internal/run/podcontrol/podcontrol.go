@@ -33,10 +33,11 @@ type Process struct {
 	Ready    func() error // says what the process has not read yet
 	Refusals *kube.Refusals
 
-	Node    *node.Node // nil while the process does not serve
-	Board   *status.Board
-	Leading *atomic.Bool
-	Proxy   *model.ProxySettings // nil without this job
+	Node       *node.Node // nil while the process does not serve
+	Board      *status.Board
+	Leading    *atomic.Bool
+	Controlled bool                 // see report.Pod
+	Proxy      *model.ProxySettings // nil without this job
 	// Heartbeats reports whether an agent sends heartbeats now.
 	Heartbeats func() bool
 }

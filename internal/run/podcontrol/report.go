@@ -40,7 +40,7 @@ func (p *Process) report() report.Pod {
 		return r
 	}
 	s := p.Node.Snapshot()
-	r.Leader, r.Revision, r.Services = p.Leading.Load(), s.Revision, s.Len()
+	r.Leader, r.Controlled, r.Revision, r.Services = p.Leading.Load(), p.Controlled, s.Revision, s.Len()
 	for _, c := range report.Components(p.Board, s) {
 		switch {
 		case !r.Leader && isLeaderWork(c.Component): // a former leader keeps its last entries

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"minato/internal/model"
+	"minato/internal/run/allocator"
 	"minato/internal/statuswriter"
 	"minato/internal/statuswriter/gateway"
 	"minato/internal/statuswriter/leader"
@@ -11,6 +12,9 @@ import (
 
 // lease names the pod that leads this workload.
 func (w *workload) lease() model.ObjectName {
+	if w.Controller != nil {
+		return allocator.Lease()
+	}
 	if w.Ingress != nil {
 		return w.Ingress.Service
 	}
@@ -34,17 +38,21 @@ func (w *workload) startLeader(until context.Context) {
 
 // candidates is 0 until the pod has read all that a leader needs. A Deployment has few pods, so all of them stand.
 func (w *workload) candidates() int {
-	if s := w.builder.Current(); s.DNSKnown || s.IngressesKnown {
+	if s := w.builder.Current(); s.DNSKnown || s.IngressesKnown || w.Controller != nil && w.pod.Ready() == nil {
 		return 1
 	}
 	return 0
 }
 
-// lead does the work for the whole cluster until ctx ends. Events about Services are left to the agents.
+// lead does the work for the whole cluster until ctx ends.
 func (w *workload) lead(ctx context.Context) {
 	w.Log.Info("this pod is the leader")
 	w.leading.Store(true)
 	defer w.leading.Store(false)
+	if w.Controller != nil {
+		w.api.RunAll(ctx, w.allocator.Writers()...)
+		return
+	}
 	work := []func(context.Context) error{statuswriter.NewEventRecorder(w.api, 0).RunForWorkload}
 	if w.Ingress != nil {
 		work = append(work,

@@ -1,9 +1,10 @@
-// Package workload runs DNS or Ingress in an ordinary pod of an existing cluster, for `minato-agent --workload`. Such a
-// pod needs no privileges, no state folder and no agent: any service proxy can lead clients to it.
+// Package workload runs DNS, Ingress or the controller in a pod of an existing cluster, for `minato-agent --workload`.
+// Such a pod needs no privileges and no agent: any service proxy can lead clients to it.
 //
-//	workload.go  starts and ends the parts of the pod
-//	leader.go    work for the whole cluster, which one pod of the workload does at a time
-//	drain.go     how long a pod goes on serving after it is told to end
+//	workload.go    starts and ends the parts of the pod
+//	controller.go  the pod that works for the whole cluster in the place of the agents
+//	leader.go      work for the whole cluster, which one pod of the workload does at a time
+//	drain.go       how long a pod goes on serving after it is told to end
 package workload
 
 import (
@@ -28,6 +29,7 @@ import (
 	"minato/internal/node"
 	"minato/internal/proxy"
 	"minato/internal/route"
+	"minato/internal/run/allocator"
 	"minato/internal/run/lifecycle"
 	"minato/internal/run/podcontrol"
 	"minato/internal/source"
@@ -41,7 +43,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Config is what a pod works with. Either DNS or Ingress is set.
+// Config is what a pod works with. One of DNS, Ingress and Controller is set.
 type Config struct {
 	Kubeconfig   string       // empty: the service account of the pod
 	APIServers   []string     // hosts with ports; none: the Service default/kubernetes
@@ -53,8 +55,9 @@ type Config struct {
 
 	AgentNamespace string // has the Lease in which the agents list silent nodes
 
-	DNS     *DNS
-	Ingress *Ingress
+	DNS        *DNS
+	Ingress    *Ingress
+	Controller *Controller
 }
 
 // DNS configures a DNS pod.
@@ -76,10 +79,11 @@ type Ingress struct {
 type workload struct {
 	Config
 	*lifecycle.Process
-	builder *source.Builder
-	api     statuswriter.API
-	dns     *node.DNS // nil in an Ingress pod
-	pod     *node.Pod
+	builder   *source.Builder
+	api       statuswriter.API
+	dns       *node.DNS           // only in a DNS pod
+	allocator allocator.Allocator // only in the controller
+	pod       *node.Pod
 
 	leading  atomic.Bool
 	targets  wake.Signal   // the proxy has opened or closed a port
@@ -112,7 +116,9 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		return err
 	}
 	servers := &kube.Servers{Log: w.Log}
-	servers.Know(w.APIServers)
+	if servers.Know(w.APIServers); w.Controller != nil {
+		servers.More = w.Controller.Dir.Servers
+	}
 	client, err := servers.Client(w.Kubeconfig)
 	if err != nil {
 		return err
@@ -125,13 +131,17 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	control := podcontrol.Start(w.Log)
 	w.OnClose(control.Stop)
 	c := node.Config{Node: model.Node{Addrs: addrs}, Source: w.followSilentNodes(), Board: w.api.Board, Sockets: sockets,
-		Log: w.Log, Metrics: []prometheus.Collector{limits, control.Metrics(false)}, MetricsAddrs: w.MetricsAddrs}
+		Log: w.Log, MetricsAddrs: w.MetricsAddrs,
+		Metrics: []prometheus.Collector{limits, control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)}}
 	var kinds kube.Kinds
 	process := podcontrol.Process{Board: w.api.Board, Refusals: &servers.Refusals, Leading: &w.leading}
-	if w.DNS != nil {
+	switch {
+	case w.Controller != nil:
+		process.Jobs, kinds = w.addController(&c)
+	case w.DNS != nil:
 		process.Jobs, kinds = []string{report.DNS}, kube.Kinds{DNS: true, NoNodes: len(w.DNS.Clients) == 0}
 		err = w.addDNS(&c)
-	} else {
+	default:
 		process.Jobs, process.Class = []string{report.Ingress}, w.Ingress.Class
 		kinds = kube.Kinds{Ingresses: true, Gateways: w.Ingress.Gateways, NoNodes: !w.Ingress.HostPorts}
 		w.addIngress(&c, limits)
@@ -167,6 +177,9 @@ func (w *workload) followSilentNodes() apply.Source {
 
 // listenAddrs returns the addresses of the pod, and 127.0.0.1 for `kubectl port-forward`.
 func (w *workload) listenAddrs() ([]netip.Addr, error) {
+	if w.Controller != nil { // it has no clients
+		return nil, nil
+	}
 	own, err := netns.OwnAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("read the addresses of the pod: %w", err)

@@ -30,6 +30,8 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interva
 type Servers struct {
 	// Connecting is called with each address before a connection to it is opened. It may be nil.
 	Connecting func(netip.AddrPort)
+	// More is asked before each connection for more servers, and for names that lead to one. It may be nil.
+	More func() (servers, names []string)
 	// Log is told when the API cannot be used, and why. It may be nil.
 	Log *slog.Logger
 	// Refusals are those of all clients.
@@ -47,13 +49,17 @@ func (s *Servers) Know(servers []string) {
 	s.known = slices.Clone(servers)
 }
 
-// shuffled returns the known servers in random order, so that the agents of a cluster spread over them.
-func (s *Servers) shuffled() []string {
+// candidates returns the known servers in random order, so that the agents of a cluster spread over them. The names
+// are the last resort, because a load balancer behind them may depend on the agents.
+func (s *Servers) candidates() (servers, names []string) {
+	if s.More != nil {
+		servers, names = s.More()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := slices.Clone(s.known)
-	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	return all
+	servers = slices.Compact(slices.Sorted(slices.Values(slices.Concat(servers, s.known))))
+	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
+	return servers, names
 }
 
 // Client returns a Client for a kubeconfig file. It connects to the server that the file names, and to another known
@@ -74,10 +80,11 @@ func (s *Servers) Client(kubeconfig string) (kubernetes.Interface, error) {
 	}
 	cfg.QPS = -1 // no limit, because a watcher sends few requests
 	cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		servers, names := s.candidates()
 		if kubeconfig == "" {
-			return s.dial(ctx, network, append(s.shuffled(), address))
+			return s.dial(ctx, network, slices.Concat(servers, []string{address}, names))
 		}
-		return s.dial(ctx, network, append([]string{address}, s.shuffled()...))
+		return s.dial(ctx, network, slices.Concat([]string{address}, servers, names))
 	}
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return recording{next, &s.Refusals} })
 	if s.Log != nil {

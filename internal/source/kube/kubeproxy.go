@@ -77,10 +77,15 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 	return source.Files(&list.Items[0]), nil
 }
 
-// HasKubeProxyPod reports whether a node has a pod of kube-proxy, as far as the account may know.
+// HasKubeProxyPod reports whether a node has a pod of kube-proxy, as far as the account may know. If it may not list
+// pods, a pod on any node counts.
 func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node string) bool {
 	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(AsOptional(ctx), metav1.ListOptions{
 		ResourceVersion: "0", FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String()})
+	if apierrors.IsForbidden(err) {
+		set, err := client.AppsV1().DaemonSets(metav1.NamespaceSystem).Get(AsOptional(ctx), "kube-proxy", metav1.GetOptions{})
+		return err == nil && set.Status.NumberReady > 0
+	}
 	return err == nil && slices.ContainsFunc(pods.Items, func(p corev1.Pod) bool {
 		return strings.HasPrefix(p.Name, "kube-proxy-") && p.Status.Phase == corev1.PodRunning
 	})

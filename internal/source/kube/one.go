@@ -5,6 +5,8 @@ import (
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
@@ -17,12 +19,23 @@ import (
 func WatchLease(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
 	changed func(*coordinationv1.Lease), forbidden func(error)) {
 	leases := typed(client.CoordinationV1().Leases(name.Namespace), source.Named(name))
+	watchOne(ctx, listWatch(client, leases), &coordinationv1.Lease{}, name, changed, forbidden)
+}
+
+// WatchSecret is WatchLease for a Secret.
+func WatchSecret(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
+	changed func(*corev1.Secret), forbidden func(error)) {
+	secrets := typed(client.CoreV1().Secrets(name.Namespace), source.Named(name))
+	watchOne(ctx, listWatch(client, secrets), &corev1.Secret{}, name, changed, forbidden)
+}
+
+func watchOne[T runtime.Object](ctx context.Context, list cache.ListerWatcher, example T, name model.ObjectName,
+	changed func(T), forbidden func(error)) {
 	var store *cache.UndeltaStore
 	store = cache.NewUndeltaStore(func([]any) {
 		found, _, _ := store.GetByKey(name.String())
-		lease, _ := found.(*coordinationv1.Lease)
-		changed(lease)
+		object, _ := found.(T)
+		changed(object)
 	}, cache.MetaNamespaceKeyFunc)
-	reflector := cache.NewReflector(listWatch(client, leases), &coordinationv1.Lease{}, store, 0)
-	runOptional(ctx, reflector, time.Minute, forbidden)
+	runOptional(ctx, cache.NewReflector(list, example, store, 0), time.Minute, forbidden)
 }

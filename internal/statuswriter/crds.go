@@ -1,0 +1,45 @@
+package statuswriter
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"sigs.k8s.io/yaml"
+
+	"minato/internal/source/kube"
+	"minato/internal/sys/wake"
+)
+
+// CreateCRDs creates those CustomResourceDefinitions of a manifest that the cluster lacks, and changes no other. It
+// tries until it has succeeded, or ctx ends.
+func (a API) CreateCRDs(ctx context.Context, manifest string) {
+	for document := range strings.SplitSeq(manifest, "\n---\n") {
+		for err := a.createCRD(ctx, document); err != nil; err = a.createCRD(ctx, document) {
+			a.Log.Warn("cannot create a CRD of the pools; trying again", "error", err)
+			if wake.Sleep(ctx, 10*time.Second) != nil {
+				return
+			}
+		}
+	}
+}
+
+// createCRD applies the object, because only that right to create can be limited to names.
+func (a API) createCRD(ctx context.Context, document string) error {
+	var o unstructured.Unstructured
+	if err := yaml.Unmarshal([]byte(document), &o); err != nil {
+		return fmt.Errorf("read the manifest: %w", err)
+	}
+	api := kube.Custom(a.Client).Resource(
+		schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
+	_, err := api.Get(ctx, o.GetName(), metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		_, err = api.Apply(ctx, o.GetName(), &o, metav1.ApplyOptions{FieldManager: "minato"})
+	}
+	return err
+}
