@@ -43,7 +43,7 @@ controller:
   env: []
   priorityClassName: "" # default: system-cluster-critical
 
-# The Deployment kube-system/minato-dns. It gets no queries until `minato migrate cluster --switch dns`.
+# The Deployment kube-system/minato-dns. Beside CoreDNS, it gets no queries until `minato migrate cluster --switch dns`.
 dns:
   enabled: true
   serve: false # for a cluster without CoreDNS: give the pods the label k8s-app=kube-dns at once

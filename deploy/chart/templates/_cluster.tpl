@@ -92,3 +92,15 @@ namespace of the pools are bound by hand.
 {{- define "minato.connected" -}}
 {{- if lookup "v1" "Namespace" "" "kube-system" }}true{{ end -}}
 {{- end -}}
+
+{{/* "true" if `minato migrate cluster` has switched the job .job, proxy or dns, as far as the cluster shows. */}}
+{{- define "minato.switched" -}}
+{{- if eq .job "proxy" -}}
+  {{- $node := lookup "apps/v1" "DaemonSet" "kube-system" "kube-proxy" | dig "spec" "template" "spec" "nodeName" "" -}}
+  {{- if eq $node "stopped-by-minato-migrate" }}true{{ end -}}
+{{- else -}}
+  {{- $own := lookup "apps/v1" "Deployment" "kube-system" "minato-dns" -}}
+  {{- $stopped := lookup "apps/v1" "Deployment" "kube-system" "coredns" | dig "metadata" "annotations" "minato.io/before-migration" "" -}}
+  {{- if and $own (or $stopped (dig "spec" "template" "metadata" "labels" "k8s-app" "" $own)) }}true{{ end -}}
+{{- end -}}
+{{- end -}}

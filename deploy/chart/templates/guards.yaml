@@ -12,8 +12,7 @@
   {{- end -}}
 {{- end -}}
 
-{{- $parked := lookup "apps/v1" "DaemonSet" "kube-system" "kube-proxy" | dig "spec" "template" "spec" "nodeName" "" -}}
-{{- if and (eq $parked "stopped-by-minato-migrate") (not (has "proxy" .Values.agent.components))
+{{- if and (include "minato.switched" (dict "job" "proxy")) (not (has "proxy" .Values.agent.components))
       (has "proxy" (include "minato.installedConfig" . | fromYaml).components) -}}
   {{- fail "the agents forward the cluster's Services; keep proxy in agent.components until `minato migrate cluster --revert proxy` has run, or delete the stopped DaemonSet kube-proxy" -}}
 {{- end -}}
@@ -23,7 +22,7 @@
   {{- fail "the agents answer the cluster's DNS; keep dns in agent.components until `minato migrate cluster --switch dns` has run" -}}
 {{- end -}}
 {{- $dns := lookup "apps/v1" "Deployment" "kube-system" "minato-dns" -}}
-{{- if and (dig "spec" "template" "metadata" "labels" "k8s-app" "" $dns) (not .Values.dns.enabled) -}}
+{{- if and (include "minato.switched" (dict "job" "dns")) (not .Values.dns.enabled) -}}
   {{- fail "minato-dns answers the cluster's DNS; keep dns.enabled until `minato migrate cluster --revert dns` has run" -}}
 {{- end -}}
 {{- if and (dig "metadata" "annotations" "minato.io/served-by-chart" "" $dns) (not .Values.dns.serve) -}}

@@ -49,8 +49,7 @@ func (m *mover) planDNS() (plan, error) {
 	p.from, p.to = m.orient(
 		program{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool { return survey.Replicas(o) > 0 }),
 			d.startCoreDNS, d.stopCoreDNS},
-		program{survey.DNSName, d.own != nil && survey.Replicas(d.own) > 0 && labelled(d.own.Spec.Template.Labels),
-			d.startMinato, d.stopMinato})
+		program{survey.DNSName, m.cluster.MinatoGetsQueries(), d.startMinato, d.stopMinato})
 	return p, nil
 }
 

@@ -157,6 +157,13 @@ func getsQueries(d *appsv1.Deployment) bool {
 	return d != nil && Replicas(d) > 0 && d.Spec.Template.Labels[DNSLabel] == DNSValue
 }
 
+// MinatoGetsQueries reports whether minato's DNS pods have the label of the cluster's DNS: from their template, or
+// because they have taken it in the absence of CoreDNS.
+func (c *Cluster) MinatoGetsQueries() bool {
+	return getsQueries(c.MinatoDNS()) || !slices.ContainsFunc(c.CoreDNS(), getsQueries) &&
+		slices.ContainsFunc(c.MinatoPods.podsOf(DNSName), func(p *corev1.Pod) bool { return p.Labels[DNSLabel] == DNSValue })
+}
+
 // checkCorefile reports the lines that minato does not carry out. Clients would get other answers, so these lines block
 // until minato has replaced CoreDNS.
 func checkCorefile(c *checker) {
@@ -165,7 +172,7 @@ func checkCorefile(c *checker) {
 		return
 	}
 	level, advice := Blocks, "remove it, with its block if it has one, or switch with --force if you can do without it"
-	if getsQueries(c.MinatoDNS()) && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
+	if c.MinatoGetsQueries() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
 		level, advice = Differs, "if you need it, go back with `minato migrate cluster --revert dns`"
 	}
 	parsed, err := corefile.Parse(config.Corefile, config.Custom, corefile.Host{

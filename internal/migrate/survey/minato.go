@@ -52,7 +52,7 @@ func checkMinato(c *checker) {
 	}
 	if d := c.MinatoDNS(); d != nil {
 		state := deploymentState(d)
-		if d.Spec.Template.Labels[DNSLabel] != DNSValue {
+		if !c.MinatoGetsQueries() {
 			state += ", gets no queries"
 		}
 		c.program(DNS, DNSName, "Deployment "+nameOf(d), state)

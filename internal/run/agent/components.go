@@ -14,6 +14,7 @@ type Workload struct {
 	IngressClass string
 	IngressPods  statuswriter.IngressPods
 	CreateCRDs   bool // of the pools
+	ClaimQueries bool
 }
 
 // Components are the jobs that agents do. It is a flag.Value with text like "proxy,dns".

@@ -64,6 +64,7 @@ type Config struct {
 type DNS struct {
 	Clients []netip.Prefix // whose queries are answered, beside those of nodes and pods; none: everybody's
 	File    string         // keeps the names for the next container of the pod; empty: they are not kept
+	Claims  bool           // see statuswriter.API.ClaimQueries
 }
 
 // Ingress configures an Ingress pod.
@@ -216,8 +217,27 @@ func awaitAddr(a netip.Addr) {
 func (w *workload) addDNS(c *node.Config) (err error) {
 	w.dns, err = node.NewDNS(node.DNSConfig{Node: c.Node, Sockets: c.Sockets, Log: w.Log, Pod: true, Port: 53,
 		Zone: dns.Zone{Domain: w.Domain, Service: model.DNSService}, Clients: w.DNS.Clients, File: w.DNS.File})
-	c.DNS, w.arrivals = w.dns, w.dns.Arrivals
+	if c.DNS, w.arrivals = w.dns, w.dns.Arrivals; w.DNS.Claims {
+		c.Ready = w.claimQueries()
+	}
 	return err
+}
+
+// claimQueries tries until it is clear whether the pod is to get queries. Until then, ready returns the reason.
+func (w *workload) claimQueries() (ready func() error) {
+	var last atomic.Pointer[error]
+	last.Store(new(errors.New("it is not known yet whether another program serves the cluster's DNS")))
+	w.Run("label", func(ctx context.Context) error {
+		for ctx.Err() == nil {
+			err := w.api.ClaimQueries(ctx, w.Name)
+			if last.Store(&err); err == nil {
+				<-ctx.Done()
+			}
+			_ = wake.Sleep(ctx, 2*time.Second) // the loop sees whether ctx has ended
+		}
+		return nil
+	})
+	return func() error { return *last.Load() }
 }
 
 func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {

@@ -1,0 +1,44 @@
+package statuswriter
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"minato/internal/model"
+)
+
+// ClaimQueries gives a DNS pod the label by which the cluster's DNS Service selects pods, unless a pod of another
+// program has it. A switch puts the label into the template of the pods, where applying the chart can remove it again.
+//
+// After an error the pod must not become ready: a rollout would replace the pods that answer by pods that do not.
+func (a API) ClaimQueries(ctx context.Context, pod string) error {
+	api := a.Client.CoreV1().Pods(model.DNSService.Namespace)
+	list, err := api.List(ctx, metav1.ListOptions{LabelSelector: "k8s-app=kube-dns"})
+	if err != nil {
+		return fmt.Errorf("look for other DNS servers: %w", err)
+	}
+	servers := slices.DeleteFunc(list.Items, func(p corev1.Pod) bool {
+		return p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded
+	})
+	if slices.ContainsFunc(servers, func(p corev1.Pod) bool {
+		return p.Name == pod || p.Labels["app.kubernetes.io/name"] != "minato-dns"
+	}) {
+		return nil
+	}
+	_, err = api.Patch(ctx, pod, types.MergePatchType, []byte(`{"metadata":{"labels":{"k8s-app":"kube-dns"}}}`),
+		metav1.PatchOptions{})
+	switch {
+	case err == nil:
+		a.Log.Info("no other program serves the cluster's DNS, so this pod takes its queries")
+	case len(servers) > 0:
+		return fmt.Errorf("take the label k8s-app=kube-dns, which the older pods have (or set dns.serve=true): %w", err)
+	default:
+		a.Log.Warn("no pod has the label k8s-app=kube-dns, and this one cannot take it", "error", err)
+	}
+	return nil
+}
