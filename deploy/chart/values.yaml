@@ -8,6 +8,8 @@ image:
 
 clusterDomain: "" # default: that of kubeadm-config, or cluster.local
 
+uninstallGuard: true # refuse `helm uninstall` after a switch; needs Kubernetes 1.30
+
 # The DaemonSet minato-agent, in the host's network.
 agent:
   # With dns or ingress in this list, the agents do that job themselves, and get its rights. null: no agents.

@@ -169,6 +169,15 @@ func TestTheIngressServiceFollowsTheJobFromTheAgentsToThePods(t *testing.T) {
 	}
 }
 
+func TestUninstallingIsRefusedAfterTheSwitchOfAnOlderRelease(t *testing.T) {
+	const binding = "ValidatingAdmissionPolicyBinding minato-serves-proxy.chart"
+	switched := installation{cluster: []string{object("apps/v1", "DaemonSet", "kube-system/kube-proxy",
+		"spec: {template: {spec: {nodeName: stopped-by-minato-migrate}}}")}}
+	if switched.objects(t)[binding] == nil || (installation{}).objects(t)[binding] != nil {
+		t.Error("the policy is not bound just after a switch")
+	}
+}
+
 func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 	minatoDNS := func(fields string) []string {
 		return []string{"{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: kube-system, name: minato-dns" + fields + "}"}

@@ -54,7 +54,10 @@ func (m *mover) begin(ctx context.Context, part part, p plan) (*entry, error) {
 	if err := p.record(ctx, e); err != nil {
 		return nil, err
 	}
-	return e, m.save(ctx, part, e)
+	if err := m.save(ctx, part, e); err != nil || m.Direction == Revert {
+		return e, err
+	}
+	return e, m.guard(ctx, part)
 }
 
 func (m *mover) save(ctx context.Context, part part, e *entry) error {
@@ -71,6 +74,11 @@ func (m *mover) save(ctx context.Context, part part, e *entry) error {
 
 // end removes the entry of a part.
 func (m *mover) end(ctx context.Context, part part, reverted bool) error {
+	if reverted {
+		if err := m.unguard(ctx, part); err != nil {
+			return err
+		}
+	}
 	return m.editJournal(ctx, func(data map[string]string) {
 		if delete(data, survey.JournalKey(part.component, part.class)); reverted && part.component == survey.Proxy {
 			delete(data, imageKey)

@@ -491,6 +491,9 @@ func (w *world) state() map[string]string {
 	for _, o := range must(w.api.DiscoveryV1().EndpointSlices("").List(background, all)).Items {
 		add("EndpointSlice", &o, nil)
 	}
+	for _, o := range must(w.api.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().List(background, all)).Items {
+		add("Binding", &o, o.Spec)
+	}
 	for _, o := range w.pods() {
 		delete(o.Labels, revisionLabel)
 		state["pods "+fmt.Sprint(o.Labels)] += "*"

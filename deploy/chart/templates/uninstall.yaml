@@ -1,0 +1,38 @@
+{{- if and (ne (toString .Values.uninstallGuard) "false") (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) -}}
+# Before Helm uninstalls anything, it creates and deletes this ConfigMap. The policy refuses that while it has a
+# binding, which a switch creates and a revert deletes. Applied plainly, the ConfigMap does nothing.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: minato-uninstall
+  namespace: kube-system
+  annotations:
+    helm.sh/hook: pre-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: minato-uninstall}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
+    resourceRules:
+    - {apiGroups: [""], apiVersions: ["*"], resources: [configmaps], resourceNames: [minato-uninstall], operations: [DELETE]}
+  validations:
+  - expression: "false"
+    message: >-
+      minato serves the job that this binding names, so uninstalling it would be an outage. Go back first, with
+      `minato migrate cluster --revert JOB`, or uninstall anyway with --no-hooks. To keep minato, run
+      `helm rollback {{ .Release.Name }} REVISION -n {{ .Release.Namespace }}` with its newest revision
+{{- /* Older releases have switched without a binding. */}}
+{{- range list "proxy" "dns" }}
+{{- if and (include "minato.switched" (dict "job" .)) (not (and (eq . "dns") $.Values.dns.serve)) }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: minato-serves-{{ . }}.chart}
+spec: {policyName: minato-uninstall, validationActions: [Deny]}
+{{- end }}
+{{- end }}
+{{- end }}
