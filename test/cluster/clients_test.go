@@ -24,6 +24,7 @@ type way struct {
 	address string
 	service string // the names of its pods begin with this
 	proxied bool   // by the HTTP proxy, which closes idle connections politely before it ends
+	brief   bool   // its pods end, and with them their long connections
 }
 
 // ways are a Service's ClusterIP on every node, its NodePort at every node from outside, and one of its pods. If the
@@ -62,8 +63,9 @@ func (c *Cluster) expectNoLoss(t *testing.T, ways []way, change func()) {
 		loads = append(loads, load.StartSteadily(ctx, newConnections/len(ways), w.from, w.address))
 	}
 	var long sync.WaitGroup
-	lasting := slices.DeleteFunc(slices.Clone(ways), func(w way) bool { return w.proxied })
-	for i := range longConnections {
+	lasting := slices.DeleteFunc(slices.Clone(ways), func(w way) bool { return w.proxied || w.brief })
+	kept := longConnections * min(len(lasting), 1)
+	for i := range kept {
 		long.Go(func() {
 			w := lasting[i%len(lasting)]
 			pod, err := w.from.Keep(ctx, w.address)
@@ -92,7 +94,7 @@ func (c *Cluster) expectNoLoss(t *testing.T, ways []way, change func()) {
 			ways[i].expect(t, pod)
 		}
 	}
-	t.Logf("%.0f new connections a second, and %d long ones", rate, longConnections)
+	t.Logf("%.0f new connections a second, and %d long ones", rate, kept)
 }
 
 // expect checks that a pod of the right Service has answered.

@@ -24,7 +24,7 @@ func TestFiveCommands(t *testing.T) {
 
 	c.losslessly(t, "check, install, switch and verify", services, func() {
 		c.minato(t, "migrate", "cluster")
-		c.installChart(t, "--wait")
+		c.installChart(t)
 		c.minato(t, "migrate", "cluster", "--switch=proxy,dns")
 		c.minato(t, "verify")
 	})

@@ -17,24 +17,12 @@ import (
 // expectDashboard reads the agents with a real Prometheus, and checks that every query of the dashboard has a result.
 func (c *Cluster) expectDashboard(t *testing.T) {
 	t.Helper()
-	config, err := os.ReadFile("../../deploy/monitoring/prometheus.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Debian's Prometheus cannot ask Kubernetes for pods, so it gets what Kubernetes would answer.
-	before, discovery, _ := strings.Cut(string(config), "  kubernetes_sd_configs:\n")
-	_, after, found := strings.Cut(discovery, "  relabel_configs:\n")
-	if !found {
-		t.Fatalf("prometheus.yaml has other sections:\n%s", config)
-	}
 	pods := "  static_configs:\n"
 	for _, n := range c.Nodes {
 		pods += fmt.Sprintf("  - {targets: [unused], labels: {__meta_kubernetes_pod_label_app_kubernetes_io_name: minato-agent, "+
 			"__meta_kubernetes_pod_ip: %s, __meta_kubernetes_pod_node_name: %s}}\n", n.Addr, n.Name)
 	}
-	file := c.write(t, "prometheus.yaml", "global: {scrape_interval: 1s}\n"+before+pods+"  relabel_configs:\n"+after)
-	defer c.Outside.Start(t, c.unpack(t, "prometheus")+"/usr/bin/prometheus", "--config.file="+file,
-		"--storage.tsdb.path=/var/lib/prometheus", "--web.listen-address=127.0.0.1:9090")()
+	defer c.startPrometheus(t, c.Outside, "", pods)()
 
 	node := c.Nodes[0] // some metrics begin with the first question or refused connection
 	q := questions(node)
@@ -69,6 +57,22 @@ func (c *Cluster) expectDashboard(t *testing.T) {
 				"sh", variables.Replace(target.Expr))
 		}
 	}
+}
+
+// startPrometheus runs the job of deploy/monitoring, with more settings. Debian's Prometheus cannot ask Kubernetes for
+// pods, so the section pods has what Kubernetes would answer.
+func (c *Cluster) startPrometheus(t *testing.T, on *Machine, settings, pods string) (stop func()) {
+	t.Helper()
+	config := readFile(t, "../../deploy/monitoring/prometheus.yaml")
+	before, discovery, _ := strings.Cut(config, "  kubernetes_sd_configs:\n")
+	_, after, found := strings.Cut(discovery, "  relabel_configs:\n")
+	if !found {
+		t.Fatalf("prometheus.yaml has other sections:\n%s", config)
+	}
+	file := c.write(t, "prometheus.yaml",
+		"global: {scrape_interval: 1s, evaluation_interval: 1s}\n"+settings+before+pods+"  relabel_configs:\n"+after)
+	return on.Start(t, c.unpack(t, "prometheus")+"/usr/bin/prometheus", "--config.file="+file,
+		"--storage.tsdb.path=/var/lib/prometheus", "--web.listen-address=127.0.0.1:9090")
 }
 
 // unpack returns a folder with the files of a Debian package.

@@ -36,7 +36,7 @@ func expectPackages(t testing.TB) {
 	}
 }
 
-// fromConda returns the path of a program of Kubernetes, or of helm. The folder $KUBERNETES comes first. Otherwise the
+// fromConda returns the path of a program of Kubernetes, of helm, or of helm3. The folder $KUBERNETES comes first. Otherwise the
 // program is that of conda-forge, which is installed at the first need.
 func fromConda(t testing.TB, name string) string {
 	t.Helper()
@@ -46,6 +46,11 @@ func fromConda(t testing.TB, name string) string {
 		}
 	}
 	env := cacheDir(t) + "kubernetes-" + kubernetesVersion
+	packages := []string{"kubernetes-server=" + kubernetesVersion, "kubernetes-client=" + kubernetesVersion,
+		"kubernetes-helm=4"}
+	if name == "helm3" {
+		env, name, packages = cacheDir(t)+name, "helm", []string{"kubernetes-helm=3"}
+	}
 	program, complete := filepath.Join(env, "bin", name), filepath.Join(env, "complete")
 	if _, err := os.Stat(complete); err == nil {
 		return program
@@ -57,11 +62,10 @@ func fromConda(t testing.TB, name string) string {
 	if err := os.RemoveAll(env); err != nil { // an installation that was interrupted
 		t.Fatal(err)
 	}
-	out, err := exec.Command("micromamba", "create", "--quiet", "--yes", "--prefix", env, "--override-channels",
-		"--channel", "conda-forge", "kubernetes-server="+kubernetesVersion, "kubernetes-client="+kubernetesVersion,
-		"kubernetes-helm=4").CombinedOutput()
+	out, err := exec.Command("micromamba", append([]string{"create", "--quiet", "--yes", "--prefix", env,
+		"--override-channels", "--channel", "conda-forge"}, packages...)...).CombinedOutput()
 	if err != nil {
-		t.Fatalf("install Kubernetes %s with micromamba: %v\n%s", kubernetesVersion, err, out)
+		t.Fatalf("install %s with micromamba: %v\n%s", packages, err, out)
 	}
 	writeFile(t, complete, "", 0o644)
 	return program
@@ -70,7 +74,7 @@ func fromConda(t testing.TB, name string) string {
 // program returns the path of a program.
 func (c *Cluster) program(t testing.TB, name string) string {
 	t.Helper()
-	if strings.HasPrefix(name, "kube") || name == "helm" {
+	if strings.HasPrefix(name, "kube") || strings.HasPrefix(name, "helm") {
 		return fromConda(t, name)
 	}
 	return c.bin + name

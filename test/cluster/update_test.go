@@ -69,8 +69,8 @@ func TestUpdate(t *testing.T) {
 	c.expectNoTables(t)
 }
 
-// pushRelease builds the image of the release from its source.
-func (c *Cluster) pushRelease(t *testing.T) (image, source string) {
+// pushRelease builds the image of a release from its source.
+func (c *Cluster) pushRelease(t *testing.T, release string) (image, source string) {
 	t.Helper()
 	source = filepath.Join(cacheDir(t), release) // always the same, so that Go's cache helps
 	const script = `mkdir -p "$1" && git -C ../.. archive "$2" | tar -x -C "$1"`
@@ -87,7 +87,7 @@ func (c *Cluster) pushRelease(t *testing.T) (image, source string) {
 // installRelease installs the agent of the release, with the manifests of that time.
 func (c *Cluster) installRelease(t *testing.T) {
 	t.Helper()
-	image, source := c.pushRelease(t)
+	image, source := c.pushRelease(t, release)
 	c.Kubectl(t, "create", "secret", "generic", "--namespace=kube-system", "minato-heartbeat",
 		"--from-literal=key="+strings.Repeat("k", 32))
 	c.Kubectl(t, "apply", "--filename="+c.edit(t, c.Kubectl(t, "kustomize", filepath.Join(source, "deploy")),
