@@ -167,6 +167,11 @@ func (c comparison) compareStatuses() {
 				continue
 			}
 			peers, _, _ := unstructured.NestedStringSlice(o.Object, "status", "peers")
+			for _, p := range c.Balancing.LoadBalancing.Peers { // the status also names those of the other IP family
+				if !slices.ContainsFunc(s.LoadBalancerAddrs, func(a netip.Addr) bool { return p.Session.Carries(a.Is6()) }) {
+					peers = slices.DeleteFunc(peers, func(name string) bool { return name == p.Name })
+				}
+			}
 			onLAN, idle := false, true
 			for _, addr := range s.LoadBalancerAddrs {
 				if a := c.after.Of(addr); a != nil && a.Why != announce.NoEndpoint && a.Why != announce.NoPool {
