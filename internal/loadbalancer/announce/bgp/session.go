@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	packet "github.com/osrg/gobgp/v4/pkg/packet/bgp"
@@ -40,6 +41,8 @@ type session struct {
 	stop     func(ending)
 	done     chan struct{}
 	edited   wake.Signal // of the connect time
+	// keepsRoutes says that the peer has agreed to graceful restart in the last connection.
+	keepsRoutes atomic.Bool
 
 	mu       sync.Mutex
 	peer     model.BGPPeer // as it is now
@@ -169,7 +172,7 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	s.fail = fail
 	s.mu.Unlock()
 	c := connection{wire: w, terms: agreed, table: s.table, report: func(routes int, problem string) {
-		if s.settings.GracefulRestart && !agreed.gracefulRestart {
+		if s.keepsRoutes.Store(agreed.gracefulRestart); s.settings.GracefulRestart && !agreed.gracefulRestart {
 			problem = joinReasons(problem, "the peer does not offer graceful restart")
 		}
 		s.record(true, routes, problem, true)

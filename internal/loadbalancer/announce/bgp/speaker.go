@@ -182,7 +182,7 @@ func (s *Speaker) stopSessions(myTurn bool) {
 				p.Session.Remote() == before.Remote() && p.Session.Source == before.Source
 		}
 		switch {
-		case slices.ContainsFunc(s.peers, succeeds) && (before.GracefulRestart || i < 0):
+		case slices.ContainsFunc(s.peers, succeeds) && (session.keepsRoutes.Load() || i < 0):
 			s.retire(session, restarting)
 		case i >= 0 && !myTurn && s.cfg.AwaitTurn != nil && session.state().Up:
 			if session.update(s.peers[i]); !s.queued {
