@@ -58,7 +58,8 @@ func ParseConfig(text string) (Config, error) {
 		c.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the family of bindAddress
 	}
 	on := func(key string) bool { value := take[*bool](f, key); return value == nil || *value }
-	inIPTables, inNFTables := on("iptables.localhostNodePorts"), on("featureGates.KubeProxyNFTablesLocalhostNodePorts")
+	gate := take[*bool](f, "featureGates.KubeProxyNFTablesLocalhostNodePorts")
+	inIPTables, inNFTables := on("iptables.localhostNodePorts"), gate != nil && *gate
 	c.Localhost = mode == "iptables" && inIPTables || mode == "nftables" && inNFTables && c.Proxy.NodePorts.NamesLoopback()
 	if !on("featureGates.AllowServiceExternalIPs") {
 		c.Proxy.RefuseExternalIPs = new(true)

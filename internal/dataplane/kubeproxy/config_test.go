@@ -42,8 +42,9 @@ func TestSettingsAreFollowedOrReported(t *testing.T) {
 			`"masqueradeAll":true`, "ipvs.scheduler"},
 		"detectLocalMode: BridgeInterface\ndetectLocal: {bridgeInterface: cni0}": {
 			`"podBridgeInterface":"cni0"`},
-		"mode: nftables\nnodePortAddresses: [localhost]": {`{"ranges":["127.0.0.0/8","::1/128"]}`, "localhost=true",
-			"ignored=[]"},
+		"mode: nftables\nnodePortAddresses: [localhost]\nfeatureGates: {KubeProxyNFTablesLocalhostNodePorts: true}": {
+			`{"ranges":["127.0.0.0/8","::1/128"]}`, "localhost=true", "ignored=[]"},
+		"mode: nftables\nnodePortAddresses: [127.0.0.0/8]":        {"localhost=false"},
 		"mode: nftables\nnodePortAddresses: [primary, localhost]": {`{"primary":true,"ranges":["127.0.0.0/8",`},
 		"mode: nftables\nnodePortAddresses: [all]":                {`{"ranges":["0.0.0.0/0","::/0"]}`, "localhost=false"},
 		"featureGates: {AllowServiceExternalIPs: false}":          {`"refuseExternalIPs":true`, "ignored=[]"},
@@ -82,7 +83,7 @@ func TestSettingsAreFollowedOrReported(t *testing.T) {
 func TestTheArgumentsOfK3sAreFollowedOrReported(t *testing.T) {
 	for args, wants := range map[string][]string{
 		`["agent","--kube-proxy-arg","nodeport-addresses=10.0.0.0/8,primary"]`: {`"primary":true,"ranges":["10.0.0.0/8"]`,
-			`"NodeCIDR"`, `"MaxPerCore":0`, "localhost=true", "ignored=[]"},
+			`"ClusterCIDR"`, `"MaxPerCore":0`, "localhost=true", "ignored=[]"},
 		`["server","--cluster-cidr","10.42.0.0/16","--kube-proxy-arg=--masquerade-all"]`: {`["10.42.0.0/16"]`,
 			`"masqueradeAll":true`, "ignored=[]"},
 		`["--kube-proxy-arg","conntrack-min=1","--kube-proxy-arg","metrics-bind-address=0.0.0.0"]`: {`"Min":1,`,

@@ -115,11 +115,10 @@ func ConfigOfNodeArgs(words []string) string {
 	if len(given) == 0 {
 		return ""
 	}
-	// These are their defaults. Only servers publish the range of all pods.
-	pods := "--detect-local-mode=NodeCIDR"
-	if ranges := cmp.Or(Flags(given)["cluster-cidr"], Flags(words)["cluster-cidr"]); ranges != "" {
-		pods = "--cluster-cidr=" + ranges
+	defaults := []string{"--conntrack-max-per-core=0", "--conntrack-tcp-timeout-established=0s",
+		"--conntrack-tcp-timeout-close-wait=0s"}
+	if pods := Flags(words)["cluster-cidr"]; pods != "" { // only servers publish it
+		defaults = append(defaults, "--cluster-cidr="+pods)
 	}
-	return ConfigOfFlags(Flags(append([]string{pods, "--conntrack-max-per-core=0",
-		"--conntrack-tcp-timeout-established=0s", "--conntrack-tcp-timeout-close-wait=0s"}, given...)))
+	return ConfigOfFlags(Flags(append(defaults, given...)))
 }
