@@ -147,7 +147,7 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 	for i := range plan.Decisions {
 		d := &plan.Decisions[i]
 		w.unfinished[d.Service] = true
-		if !d.Changed() {
+		if !d.Changed() && w.pending.all[d.Service] == nil { // that write can still fail
 			delete(w.edited, d.Service)
 		}
 		if b, failed := w.backoff[d.Service]; failed && b.until.After(now) {
