@@ -18,7 +18,7 @@ func TestSettingsOfKubeProxy(t *testing.T) {
 		"--masquerade-all":                   `{"masqueradeAll":true}`,
 		"--nodeport-addresses=10.1.2.3/8":    `{"nodePortAddresses":{"ranges":["10.0.0.0/8"]}}`,
 
-		"--nodeport-addresses=primary --nodeport-addresses=10.0.0.0/8": "not both",
+		"--nodeport-addresses=primary --nodeport-addresses=10.0.0.0/8": `{"primary":true,"ranges":["10.0.0.0/8"]}`,
 		"--nodeport-addresses=10.0.0.1":                                `"10.0.0.1" is neither`,
 		"--detect-local-mode=clustercidr":                              "unknown mode",
 		"--detect-local-mode=BridgeInterface":                          "needs pod-bridge-interface",

@@ -104,9 +104,11 @@ func world() *Snapshot {
 		ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.20"), netip.MustParseAddr("fd00:96::20")},
 		Ports:      []Port{{Name: "http", Protocol: TCP, Port: 80, TargetPort: "web", NodePort: 30080}},
 		Frontends: []Frontend{
-			{ap("10.96.0.20:80"), TCP, ClusterIP, "http", false}, {ap("[fd00:96::20]:80"), TCP, ClusterIP, "http", false},
-			{ap("0.0.0.0:30080"), TCP, NodePort, "http", false}, {ap("192.0.2.1:80"), TCP, LoadBalancer, "http", false},
-			{ap("198.51.100.1:80"), TCP, ExternalIP, "http", false},
+			{ap("10.96.0.20:80"), TCP, ClusterIP, "http", false, false},
+			{ap("[fd00:96::20]:80"), TCP, ClusterIP, "http", false, false},
+			{ap("0.0.0.0:30080"), TCP, NodePort, "http", false, false},
+			{ap("192.0.2.1:80"), TCP, LoadBalancer, "http", false, false},
+			{ap("198.51.100.1:80"), TCP, ExternalIP, "http", false, false},
 		},
 		Slices: []*BackendSlice{{Name: "web-1", Backends: []Backend{
 			{Addr: ap("10.244.1.5:8080"), Protocol: TCP, PortName: "http", Target: "default/web-a", NodeName: "node1", Zone: "a",

@@ -21,6 +21,7 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -198,7 +199,11 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 		"--workload=dns")
 	c.startPod(c.machineWith(22, c.newAccount().ServeHTTP), podapi.Pod("ingress", "minato-system", "ingress-1", "node2"),
 		"--workload=ingress")
-	c.api.Set(&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
+	proxies := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "minato-system", Name: "minato-ingress"},
+		Status: appsv1.DeploymentStatus{ReadyReplicas: 1}}
+	proxies.Spec.Template.Labels = map[string]string{"app.kubernetes.io/name": "minato-ingress", "minato.io/class": "minato"}
+	proxies.Spec.Template.Spec.Containers = []corev1.Container{{Name: "ingress"}}
+	c.api.Set(proxies, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
 		Spec: networkingv1.IngressClassSpec{Controller: "minato.io/ingress"}},
 		&networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site"},
 			Spec: networkingv1.IngressSpec{IngressClassName: new("minato"),
@@ -206,7 +211,7 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 	c.expect("status", 0, "^minato "+release+", 4 pods, agents on 2 nodes; API http",
 		"^node1 agent-1 "+release+" proxy,loadbalancer (yes|-) 2 ok$", "^node. agent-. .* yes 2 ok$",
 		"^node1 dns-1 "+release+" dns yes 2 ok$", "^node2 ingress-1 "+release+" ingress yes 2 ok$",
-		"^172.30.0.200 default/web node.$", "!heartbeats")
+		"^172.30.0.200 default/web node.$", "^ingress minato-ingress ok$", "!heartbeats")
 
 	// The oracle for the announcer is the node that a client on the LAN has reached.
 	lan, announcer := c.machine(outsider).node, ""

@@ -154,7 +154,7 @@ func TestADNSContainerThatRestartsWithoutTheAPIAnswersAsBefore(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.endpoints(one)
-	w.api.Set(corefile(".:53 {\n kubernetes cluster.local\n hosts {\n 192.0.2.7 nas.example\n }\n}"))
+	w.api.Set(corefile(".:53 {\n kubernetes cluster.local\n hosts {\n 192.0.2.7 nas.example\n fallthrough\n }\n}"))
 	a := w.newAccount()
 	state := filepath.Join(filepath.Dir(a.kubeconfig), "state")
 	if err := cmp.Or(os.Mkdir(state, 0o700), os.Chown(state, 65532, 65532)); err != nil {

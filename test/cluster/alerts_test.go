@@ -24,9 +24,10 @@ func TestAlerts(t *testing.T) {
 	c := newOperated(t, 2)
 	c.helm(t, append([]string{"install"}, c.today("--set=agent.config.metrics-address=0.0.0.0,"+
 		"agent.config.metallb-metrics=true")...)...)
+	c.watchAlerts(t)
+	c.expectCalm(t)
 	c.minato(t, "migrate", "cluster", "--switch=proxy,dns")
 	c.expose(t)
-	c.watchAlerts(t)
 	c.expectCalm(t)
 	for _, query := range []string{`metallb_allocator_addresses_in_use_total{pool="default"} == 1`,
 		`metallb_speaker_announced{protocol="layer2", ip="` + c.address + `"}`, "metallb_k8s_client_config_loaded_bool == 1"} {
@@ -135,5 +136,5 @@ ask "$1" | grep -q '"value":' || { ask ALERTS; false; }`, "sh", query)
 func (c operated) expectCalm(t *testing.T) {
 	t.Helper()
 	c.Outside.Eventually(t, c.doctor()...)
-	c.awaitResult(t, `absent(ALERTS) and on () count(minato_serving{component="proxy"}) == 2`)
+	c.awaitResult(t, `absent(ALERTS) and on () minato_ready_agents == 2`)
 }

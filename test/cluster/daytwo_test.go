@@ -82,7 +82,7 @@ func TestDayTwo(t *testing.T) {
 	user.expect("diff", 0)
 
 	t.Log("an agent of " + release)
-	image, _ := c.pushRelease(t)
+	image, _ := c.pushRelease(t, release)
 	const container = "/spec/template/spec/containers/0/"
 	c.Kubectl(t, "patch", "daemonset", "minato-agent", "--namespace=minato-system", "--type=json", `--patch=[
 		{"op": "replace", "path": "/spec/updateStrategy", "value": {"type": "OnDelete"}},

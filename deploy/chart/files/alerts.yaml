@@ -7,7 +7,7 @@ groups:
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: "The Service kube-dns has no endpoint, so nobody answers queries. Run `minato doctor`."
+      summary: "The Service kube-dns is missing or has no endpoint, so nobody answers queries. Run `minato doctor`."
   - alert: MinatoAgentMissing
     expr: max by (node) (minato_agent_missing) == 1
     for: 5m
@@ -39,7 +39,7 @@ groups:
     annotations:
       summary: "Node {{ $labels.node }} will soon drop new connections. Raise net.netfilter.nf_conntrack_max."
   - alert: MinatoPoolFull
-    expr: minato_pool_addresses_used >= minato_pool_addresses and on () minato_services_without_address > 0
+    expr: minato_pool_addresses_used >= minato_pool_addresses and minato_services_without_address > 0
     for: 5m
     labels: {severity: warning}
     annotations:

@@ -48,8 +48,12 @@ spec:
 {{- range uniq $classes }}{{ $jobs = append $jobs (dict "component" "ingress" "class" .) }}{{ end }}
 {{- range $jobs }}
   {{- $rules = append $rules (dict "alert" "MinatoJobNotServed" "for" "2m" "labels" (merge (dict "severity" "critical") .)
-    "expr" (printf "absent(minato_serving{component=%q, class=%q} > 0)" .component .class)
+    "expr" (printf "absent(minato_serving{component=%q, class=%q} > 0)%s" .component .class
+      (ternary "" " unless on () minato_ready_agents > 0" (eq .component "ingress")))
     "annotations" (dict "summary" (printf "No pod of minato is ready for %s. Run `minato doctor`." (print .component " " .class | trim)))) }}
+{{- end }}
+{{- if .Values.dns.enabled }}
+  {{- $_ := set (first $rules) "expr" (print (first $rules).expr " or absent(minato_dns_service_endpoints)") }}
 {{- end }}
 {{- if has "loadbalancer" .Values.agent.components }}
   {{- $rules = append $rules (dict "alert" "MinatoNoAllocator" "expr" "absent(minato_leader{component=\"loadbalancer\"} > 0)"

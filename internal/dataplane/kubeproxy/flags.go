@@ -25,7 +25,7 @@ var keysOfFlags = map[string]string{
 }
 
 // ownFlags only say how kube-proxy reaches the API and writes its log.
-var ownFlags = []string{"kubeconfig", "master", "hostname-override", "v", "logtostderr", "alsologtostderr", "log-file"}
+var ownFlags = []string{"kubeconfig", "master", "hostname-override", "logtostderr", "alsologtostderr", "log-file"}
 
 // Flags returns the last value of each flag in a command line. That of a flag without a value is "true".
 func Flags(words []string) map[string]string {
@@ -58,7 +58,7 @@ func ConfigOfFlags(flags map[string]string) string {
 	for name, value := range flags {
 		list := strings.Fields(strings.ReplaceAll(value, ",", " "))
 		switch {
-		case name == "" || slices.Contains(ownFlags, name):
+		case len(name) <= 3 || slices.Contains(ownFlags, name): // the short ones are -v, and those of a shell
 		case name == "nodeport-addresses":
 			set(keysOfFlags[name], encode(list))
 		case name == "masquerade-all":

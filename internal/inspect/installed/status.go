@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"minato/internal/apply/status"
 	"minato/internal/inspect/report"
 )
@@ -50,6 +52,11 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		brief, cancel := context.WithTimeout(ctx, c.longTimeout())
 		overview, unsurveyed = c.Survey(brief, c.api)
 		cancel()
+	}
+	if unsurveyed != nil && !apierrors.IsForbidden(unsurveyed) && !apierrors.IsNotFound(unsurveyed) {
+		overview.Faults = append(overview.Faults, report.Fault{Advice: "try again, and check the API servers",
+			Text: "cannot find out who serves the jobs: " + oneLine(unsurveyed.Error())})
+		unsurveyed = nil
 	}
 	pods, forbidden, err := c.find(ctx, node)
 	if err != nil && (!errors.Is(err, ErrNotInstalled) || !overview.Installed) {

@@ -1,8 +1,10 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"minato/internal/loadbalancer/announce"
@@ -20,7 +22,9 @@ func WithPlan(rows []Address, plan *announce.Plan) []Address {
 			continue
 		}
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
-		row.Needed, row.Unadvertised = a.Why == 0, a.Why == announce.Unadvertised
+		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.Elsewhere == "" { // or it may do the rest
+			row.Needed, row.Unadvertised = a.Why == 0, a.Why == announce.Unadvertised && needsAnnouncer(s, a)
+		}
 		switch {
 		case a.Why != 0:
 			row.Reason = a.Why.String()
@@ -32,6 +36,23 @@ func WithPlan(rows []Address, plan *announce.Plan) []Address {
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// needsAnnouncer reports whether an address has an endpoint, and is not that of a node.
+func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
+	for n := range s.Nodes() {
+		if slices.Contains(n.Addrs, a.Addr) || slices.Contains(n.External, a.Addr) {
+			return false
+		}
+	}
+	for _, name := range a.Services {
+		for b := range s.Service(name).AllBackends() {
+			if b.Ready {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // listedEntries is the most nodes that a report names for one address.
@@ -90,17 +111,17 @@ func (a Address) Stranded() bool {
 
 // Allocation says how full the pools are.
 type Allocation struct {
-	Pools   []Pool `json:"pools,omitempty"`
-	Waiting int    `json:"waiting,omitempty"` // Services without an address
-	First   string `json:"first,omitempty"`   // of these
+	Pools []Pool `json:"pools,omitempty"`
 }
 
 // Pool is the addresses of one IP family in a pool.
 type Pool struct {
-	Name string `json:"name"`
-	IPv6 bool   `json:"ipv6,omitempty"`
-	Size int64  `json:"size"`
-	Used int64  `json:"used"`
+	Name    string `json:"name"`
+	IPv6    bool   `json:"ipv6,omitempty"`
+	Size    int64  `json:"size"`
+	Used    int64  `json:"used"`
+	Waiting int    `json:"waiting,omitempty"` // Services without an address that name it, or take any pool
+	First   string `json:"first,omitempty"`   // of these
 }
 
 // Family names the IP family.
@@ -121,19 +142,29 @@ func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	for _, given := range plan.Announcements() {
 		used[Pool{Name: given.Pool, IPv6: given.Addr.Is6()}]++
 	}
-	for _, p := range l.Pools {
-		for _, ipv6 := range []bool{false, true} {
-			if key := (Pool{Name: p.Name, IPv6: ipv6}); !p.Replaced && p.HasFamily(ipv6) {
-				a.Pools = append(a.Pools, Pool{p.Name, ipv6, p.Size(ipv6), used[key]})
-			}
+	var waiting []*model.Service
+	for svc := range s.Services() {
+		if l.Serves(svc) && !l.Foreign(svc) && len(svc.LoadBalancerAddrs) == 0 && len(svc.Request.Addrs) == 0 {
+			waiting = append(waiting, svc)
 		}
 	}
-	for svc := range s.Services() {
-		if l.Serves(svc) && !l.Foreign(svc) && len(svc.LoadBalancerAddrs) == 0 {
-			if a.Waiting++; a.First == "" {
-				a.First = svc.Name.String()
+	for _, p := range l.Pools {
+		for _, ipv6 := range []bool{false, true} {
+			if row := (Pool{Name: p.Name, IPv6: ipv6}); !p.Replaced && p.HasFamily(ipv6) {
+				row.Size, row.Used = p.Size(ipv6), used[row]
+				row.countWaiting(waiting, p.AutoAssign)
+				a.Pools = append(a.Pools, row)
 			}
 		}
 	}
 	return a
+}
+
+func (p *Pool) countWaiting(all []*model.Service, automatic bool) {
+	for _, svc := range all {
+		if (svc.Request.Pool == p.Name || svc.Request.Pool == "" && automatic) &&
+			slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == p.IPv6 }) {
+			p.Waiting, p.First = p.Waiting+1, cmp.Or(p.First, svc.Name.String())
+		}
+	}
 }

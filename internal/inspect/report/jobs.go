@@ -69,9 +69,10 @@ func (o *Overview) AddAddresses(all []Address, a Allocation) {
 		failed.Fail(fmt.Sprintf("no node announces %s of %s%s: %s", first.Address, plural.List(first.Services, 2), more,
 			first.Problem()), "`minato explain ADDRESS:PORT --from lan` says what to change")
 	}
-	if i := slices.IndexFunc(a.Pools, func(p Pool) bool { return p.Used >= p.Size }); i >= 0 && a.Waiting > 0 {
-		failed.Fail(fmt.Sprintf("pool %s is full, and no address is given to %s, such as %s", a.Pools[i].Name,
-			plural.Of(a.Waiting, "Service"), a.First), "add addresses to a pool; the Events of the Service say which it needs")
+	if i := slices.IndexFunc(a.Pools, func(p Pool) bool { return p.Used >= p.Size && p.Waiting > 0 }); i >= 0 {
+		p := a.Pools[i]
+		failed.Fail(fmt.Sprintf("pool %s is full, and no address is given to %s, such as %s", p.Name,
+			plural.Of(p.Waiting, "Service"), p.First), "add addresses to a pool; the Events of the Service say which it needs")
 	}
 	if len(failed.Outages) == 0 {
 		return

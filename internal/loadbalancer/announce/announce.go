@@ -139,6 +139,9 @@ type Plan struct {
 // result, also for addresses that Diff does not report.
 func (p *Plan) NodesChanged() bool { return p.nodesChanged }
 
+// Snapshot returns the snapshot that was planned.
+func (p *Plan) Snapshot() *model.Snapshot { return p.cluster.Snapshot }
+
 // New plans a snapshot.
 func New(s *model.Snapshot) *Plan { return (&Plan{}).Next(s) }
 

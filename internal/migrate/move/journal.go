@@ -54,7 +54,7 @@ func (m *mover) begin(ctx context.Context, part part, p plan) (*entry, error) {
 	if err := p.record(ctx, e); err != nil {
 		return nil, err
 	}
-	if err := m.save(ctx, part, e); err != nil || m.Direction == Revert {
+	if err := m.save(ctx, part, e); err != nil || m.Direction == Revert || !e.FromServed && p.byNode == nil {
 		return e, err
 	}
 	return e, m.guard(ctx, part)

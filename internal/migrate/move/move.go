@@ -206,7 +206,10 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 	}
 	if err == nil {
 		m.say("%s: done; %s serves", part, p.to.name)
-		return m.end(ctx, part, m.Direction == Revert)
+		if m.Direction == Switch && !e.FromServed { // there was nothing to go back to, so begin may have left it
+			err = m.guard(ctx, part)
+		}
+		return errors.Join(err, m.end(ctx, part, m.Direction == Revert))
 	}
 	if ctx.Err() != nil {
 		m.say("%s: the move is unfinished; continue it with %s", part, again)

@@ -41,7 +41,9 @@ func overviewOf(c *Cluster) report.Overview {
 		Routed: podNetworkRoutes(c)}
 	for _, judge := range []func(*Cluster, *report.Job){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
 		j := report.Job{ServedBy: []string{}}
-		judge(c, &j)
+		if judge(c, &j); !c.knowsAll() { // the server may be among the objects that were not read
+			j.Outages = nil
+		}
 		o.Jobs = append(o.Jobs, j)
 	}
 	for _, r := range refusedPods(c) {
@@ -136,7 +138,7 @@ func judgeDNS(c *Cluster, j *report.Job) {
 				}
 			}
 		}
-		if !served {
+		if !served && (c.Distribution() != GKE || c.MinatoGetsQueries()) { // Cloud DNS needs no pods
 			j.Fail("Service "+nameOf(s)+" has no ready endpoint, so nobody answers queries; it selects {"+
 				labels.Set(s.Spec.Selector).String()+"}", dnsAdvice(c))
 		}

@@ -65,7 +65,8 @@ func TestWhoServesEachJob(t *testing.T) {
 		"an application without endpoints": {replace: []string{"nodeName: n1}", "conditions: {ready: false}}"},
 			more: balanced + ready(balancers), want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
 		"a full pool": {replace: []string{"100.0/24", "100.1/32"}, words: "pool routed is full",
-			more: balanced + ready(balancers) + object("v1", "Service", "shop", "new", "spec: {type: LoadBalancer}"),
+			more: balanced + ready(balancers) + object("v1", "Service", "shop", "new",
+				"spec: {type: LoadBalancer, clusterIP: 10.96.0.81}"),
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent]! ingress[]"},
 
 		"Ingress pods": {more: ingress + proxies("Deployment", "readyReplicas: 1"),

@@ -26,14 +26,14 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 	}
 	ipv6 := []string{"198.51.100.0/24", "'2001:db8::/64'", "198.51.100.1", "'2001:db8::1'", "10.96.0.80", "'fd00::80'",
 		"IPv4", "IPv6", "10.244.0.5", "'fd01::5'"}
-	excluded := []string{"labels: {}", "labels: {node.kubernetes.io/exclude-from-external-load-balancers: ''}",
-		"Policy: Cluster", "Policy: Local"}
+	excluded := []string{"labels: {}", "labels: {node.kubernetes.io/exclude-from-external-load-balancers: ''}"}
+	local := []string{"Policy: Cluster", "Policy: Local"}
 	status := func(kind, rest string) string {
 		return object("metallb.io/v1beta1", kind, namespace, "a", "status: {serviceNamespace: shop, serviceName: web, "+rest+"}")
 	}
 	const changes = "blocks changes, " + ecmp
 	for name, c := range map[string]struct {
-		replace           []string
+		replace, first    []string // in MetalLB's objects, and in those of the first node
 		more, want, words string
 	}{
 		"BGP":            {want: ecmp, words: "--switch loadbalancer"},
@@ -61,9 +61,10 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 			replace: append(release("v0.14.9", "frr", ipv6...), peer, peer+", dualStackAddressFamily: true")},
 		"the same with disableMP": {want: "differs config, " + ecmp,
 			replace: append(release("v0.14.9", "frr", ipv6...), peer, peer+", disableMP: true")},
-		"pods on an excluded node, before that counted": {replace: release("v0.13.12", "native", excluded...),
+		"pods on an excluded node, before that counted": {replace: release("v0.13.12", "native", local...), first: excluded,
 			want: "blocks changes, differs nodes, " + ecmp, words: "any more: 198.51.100.1/32 to peer router"},
-		"pods on an excluded node": {replace: release("v0.14.0", "native", excluded...), want: ecmp},
+		"pods on an excluded node": {replace: release("v0.14.0", "native", local...), first: excluded,
+			want: ecmp},
 		"an aggregate beyond its pool": {want: "blocks changes, differs config, " + ecmp, words: "198.51.100.0/24 to peer",
 			replace: []string{"198.51.100.0/24", "198.51.100.1-198.51.100.9", "all}, spec: {}",
 				"all}, spec: {aggregationLength: 24}"}},
@@ -96,9 +97,10 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 			more: agents(""), want: "blocks metallb, " + ecmp},
 		"stopped": {replace: []string{"containers: [{name: sp",
 			"nodeName: " + survey.Parked + "\n      containers: [{name: sp"},
-			words: "MetalLB is stopped"},
+			want: "blocks unserved", words: "MetalLB is stopped"},
 	} {
-		r := check(t, kubeadmCluster(t)+second+strings.NewReplacer(c.replace...).Replace(surveytest.MetalLB)+c.more)
+		r := check(t, strings.NewReplacer(c.first...).Replace(kubeadmCluster(t))+second+
+			strings.NewReplacer(c.replace...).Replace(surveytest.MetalLB)+c.more)
 		var got []string
 		for _, f := range r.Findings {
 			if f.Level != survey.Note && (f.Component == survey.LoadBalancer || f.Component == survey.All) {

@@ -212,7 +212,7 @@ func SelectsAgents(s *corev1.Service) bool { return s.Spec.Selector[NameLabel] =
 // NeedsProxy reports whether a node is one on which kube-proxy for Linux or an agent runs.
 func NeedsProxy(n *corev1.Node) bool {
 	return !windows(n) && n.Labels["type"] != "virtual-kubelet" &&
-		n.Labels["eks.amazonaws.com/compute-type"] != "fargate"
+		!slices.Contains([]string{"fargate", "auto"}, n.Labels["eks.amazonaws.com/compute-type"])
 }
 
 func windows(n *corev1.Node) bool {

@@ -131,7 +131,8 @@ func TestFindings(t *testing.T) {
 			words: "/etc/rancher/rke2/config.yaml",
 			replace: []string{"v1.34.3", "v1.34.3+rke2r1", noDaemonSet, "{name: x, command", "name: coredns",
 				"name: rke2-coredns", "selector: {k8s-app: kube-dns", "selector: {vendor: coredns, k8s-app: kube-dns"},
-			more: "\n---\n{apiVersion: v1, kind: Pod, spec: {containers: [{name: kube-proxy}]}, metadata: " +
+			more: "\n---\n{apiVersion: v1, kind: Pod, spec: {nodeName: n1, containers: [{name: kube-proxy}]}, " +
+				"status: {conditions: [{type: Ready, status: 'True'}]}, metadata: " +
 				"{name: kube-proxy-n1, namespace: kube-system, annotations: {kubernetes.io/config.mirror: x}}}"},
 		"the Corefile of RKE2": {want: "blocks dns corefile, blocks dns corefile", words: "etcd",
 			replace: []string{"name: coredns", "name: rke2-coredns-rke2-coredns", "      loop", "      etcd"}},
@@ -154,7 +155,8 @@ func TestFindings(t *testing.T) {
 		"a plugin's block":  {replace: []string{"loop", "etcd {\n    }"}, want: "blocks dns corefile", words: "its block"},
 		"a broken Corefile": {replace: []string{"loop", "forward"}, want: "blocks dns corefile", words: "cannot use"},
 		"a Corefile in Latin-1": {replace: []string{"data:\n  Corefile: |", // ". {\n etcd # \xfc\n}"
-			"binaryData: {Corefile: LiB7CiBldGNkICMg/Ap9}\nunused:\n  text: |"}, want: "blocks dns corefile", words: "etcd"},
+			"binaryData: {Corefile: LiB7CiBldGNkICMg/Ap9}\nunused:\n  text: |"}, words: "etcd",
+			want: "blocks dns corefile, differs dns corefile"},
 		"pods verified":      {replace: []string{"insecure", "verified"}, want: "blocks dns corefile"},
 		"another domain":     {replace: []string{"cluster.local", "example.internal"}},
 		"another port":       {replace: []string{"targetPort: 53", "targetPort: 1053"}, want: "blocks dns service"},

@@ -88,9 +88,14 @@ func (g gauges) health(r report.Pod, class string) {
 	}
 }
 
-// dns counts the servers of the cluster's DNS, whichever program they run.
+// dns counts the servers of the cluster's DNS, whichever program they run. RKE2 has another name for their Service.
 func (g gauges) dns(s *model.Snapshot) {
 	svc, serving := s.Service(model.DNSService), 0
+	for other := range s.ServicesIn(model.DNSService.Namespace) {
+		if svc == nil && slices.ContainsFunc(other.Frontends, func(f model.Frontend) bool { return f.Addr.Port() == 53 }) {
+			svc = other
+		}
+	}
 	if svc == nil || !s.Complete {
 		return
 	}
@@ -99,15 +104,20 @@ func (g gauges) dns(s *model.Snapshot) {
 			serving++
 		}
 	}
-	g.set("minato_dns_service_endpoints", "Endpoints of kube-system/kube-dns that answer queries.", float64(serving))
+	g.set("minato_dns_service_endpoints", "Endpoints of the cluster's DNS Service that answer queries.", float64(serving))
 }
 
+// agents goes by the API, because agents cannot be scraped while kube-proxy has their port.
 func (g gauges) agents(s *model.Snapshot) {
+	ready := 0
 	for n := range s.Nodes() {
-		if n.Ready && s.LacksAgent(n.Name) {
+		if lacks := s.LacksAgent(n.Name); lacks && n.Ready {
 			g.set("minato_agent_missing", "1 for each node that is Ready and has no ready agent.", 1, "node", n.Name)
+		} else if !lacks && s.AgentsKnown() {
+			ready++
 		}
 	}
+	g.set("minato_ready_agents", "Nodes that have a ready agent.", float64(ready))
 }
 
 func (g gauges) addresses(r report.Pod) {
@@ -121,9 +131,7 @@ func (g gauges) addresses(r report.Pod) {
 		labels := []string{"pool", p.Name, "family", p.Family()}
 		g.set("minato_pool_addresses", "Addresses that a pool can give.", float64(p.Size), labels...)
 		g.set("minato_pool_addresses_used", "Addresses of a pool that Services have.", float64(p.Used), labels...)
-	}
-	if len(r.Allocation.Pools) > 0 {
-		g.set("minato_services_without_address", "Services that wait for an address.", float64(r.Allocation.Waiting))
+		g.set("minato_services_without_address", "Services that wait for an address of a pool.", float64(p.Waiting), labels...)
 	}
 }
 
