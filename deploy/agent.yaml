@@ -33,20 +33,16 @@ spec:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: minato-agent}
-      annotations: {minato.io/config: "5a260e46e9ea6b3cfed780b43ff105532fe05a3f81ca7c33076eb2172402ec9a"}
+      labels: {"app.kubernetes.io/name":"minato-agent"}
+      annotations: {"minato.io/config":"5a260e46e9ea6b3cfed780b43ff105532fe05a3f81ca7c33076eb2172402ec9a"}
     spec:
       serviceAccountName: minato-agent
       hostNetwork: true
       dnsPolicy: Default # the cluster's DNS is behind a Service
-      priorityClassName: system-node-critical
       nodeSelector: {"kubernetes.io/os":"linux"}
       tolerations: [{"operator":"Exists"}]
-      affinity: # `minato migrate cluster` keeps the agent off a node by this label
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-            - matchExpressions: [{key: minato.io/agent, operator: NotIn, values: ["off"]}]
+      affinity: {"nodeAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":{"nodeSelectorTerms":[{"matchExpressions":[{"key":"minato.io/agent","operator":"NotIn","values":["off"]}]}]}}}
+      priorityClassName: system-node-critical
       containers:
       - name: agent
         image: localhost/minato-agent:latest
@@ -95,7 +91,7 @@ spec:
       - name: config
         configMap: {name: minato-agent}
       - name: heartbeat # docs/guides/loadbalancer.md says how to create this Secret
-        secret: {secretName: minato-heartbeat, optional: true}
+        secret: {secretName: minato-heartbeat, optional: true, items: [{key: key, path: key}]}
       - name: state # by which an agent takes over from another
         hostPath: {path: /var/lib/minato-agent, type: DirectoryOrCreate}
       - name: settings # how long idle connections are remembered; the container's own /proc/sys is read-only

@@ -24,12 +24,18 @@ spec:
   - {name: before, expression: dyn(oldObject)}
   - {name: after, expression: dyn(object)}
   - {name: versions, expression: "[variables.before, variables.after].filter(o, o != null)"}
+  - name: restored # a backup has brought it back without its owner
+    expression: >-
+      variables.before != null && variables.before != variables.after &&
+      !variables.before.metadata.?ownerReferences.orValue([]).exists(r, r.?controller.orValue(false)) &&
+      variables.before.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'minato-gateway'
   validations:
   - message: minato may write only the Services and EndpointSlices that belong to a Gateway
     expression: >-
       variables.resource == 'gatewayclasses' || variables.versions.all(o,
-        o.metadata.?ownerReferences.orValue([]).exists(r,
-          r.kind == 'Gateway' && r.apiVersion.startsWith('gateway.networking.k8s.io/') && r.?controller.orValue(false)) &&
+        (o.metadata.?ownerReferences.orValue([]).exists(r,
+          r.kind == 'Gateway' && r.apiVersion.startsWith('gateway.networking.k8s.io/') && r.?controller.orValue(false)) ||
+          variables.restored && o == variables.before) &&
         (variables.resource == 'services' ? o.metadata.name : o.metadata.?labels[?'kubernetes.io/service-name'].orValue(''))
           .matches('^gateway-.+-[0-9a-f]{8}$') &&
         o.metadata.name.startsWith('gateway-'))

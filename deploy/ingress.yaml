@@ -39,7 +39,7 @@ kind: Service
 metadata:
   name: minato-ingress
   namespace: kube-system
-  annotations: {"minato.io/prefer-last-address":"true"}
+  annotations: {"minato.io/excluded-nodes-as-last-resort":"true","minato.io/prefer-last-address":"true"}
 spec:
   type: LoadBalancer
   externalTrafficPolicy: Local # the proxies see the clients' own addresses

@@ -34,6 +34,32 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: minato-loadbalancer}
 subjects: [{kind: ServiceAccount, name: minato-agent, namespace: kube-system}]
 ---
+# With it, the agents reset their BGP sessions one after the other when a BGPPeer has changed.
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata:
+  name: minato-bgp
+  namespace: kube-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: minato-bgp
+  namespace: kube-system
+rules:
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [minato-bgp]
+  verbs: [get, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: minato-bgp
+  namespace: kube-system
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: minato-bgp}
+subjects: [{kind: ServiceAccount, name: minato-agent, namespace: kube-system}]
+---
 # These rights are only for the namespace of the pools. If it has no RoleBinding of this name, run:
 #   kubectl -n metallb-system create rolebinding minato-pool-namespace --clusterrole=minato-pool-namespace \
 #     --serviceaccount=kube-system:minato-agent

@@ -38,9 +38,10 @@ rules:
   resources: [configmaps] # kube-proxy's settings are the defaults
   resourceNames: [kube-proxy, kube-proxy-config]
   verbs: [get]
-- apiGroups: [""]
-  resources: [pods] # kube-proxy's rules are leftovers only if it no longer runs on the node
-  verbs: [list]
+- apiGroups: [apps]
+  resources: [daemonsets] # kube-proxy's rules are leftovers only if it no longer runs
+  resourceNames: [kube-proxy]
+  verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -33,7 +33,9 @@ agent:
 
 # The Deployment minato-controller allocates addresses, so that nodes need no right to do so. It uses agent.config.
 controller:
-  enabled: true # without it, or with dns or ingress in agent.components, the agents elect a leader
+  # Without it, the agents elect a leader. So they do with dns or ingress in agent.components, and if it is not known
+  # that the namespace of the pools exists.
+  enabled: true
   createPoolCRDs: false # create those that are missing. They are never changed or deleted
   resources:
     requests: {cpu: 10m, memory: 32Mi}
@@ -65,7 +67,7 @@ dns:
   env: []
   priorityClassName: "" # default: system-cluster-critical
   updateStrategy: {} # default: a new pod starts before an old one ends
-  # In the place of replicas. The percentage is that of resources.requests.cpu.
+  # In the place of replicas. The percentage is that of resources.requests.cpu. Turning it on leaves one pod for a moment.
   autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 10, targetCPUUtilizationPercentage: 80}
 
 # One workload, Service and account for each class.
@@ -101,7 +103,7 @@ ingress:
   env: []
   priorityClassName: ""
   updateStrategy: {} # default: a new pod starts before an old one ends
-  # In the place of replicas. The percentage is that of resources.requests.cpu.
+  # In the place of replicas. The percentage is that of resources.requests.cpu. Turning it on leaves one pod for a moment.
   autoscaling: {enabled: false, minReplicas: 2, maxReplicas: 10, targetCPUUtilizationPercentage: 80}
 
 # For the Prometheus Operator and Grafana; see docs/operate/monitoring.md.

@@ -25,8 +25,9 @@ func (a API) ClaimQueries(ctx context.Context, pod string) error {
 	servers := slices.DeleteFunc(list.Items, func(p corev1.Pod) bool {
 		return p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded
 	})
+	switched := slices.ContainsFunc(servers, isMinatoDNS) // then a CoreDNS that cannot start does not count
 	if slices.ContainsFunc(servers, func(p corev1.Pod) bool {
-		return p.Name == pod || p.Labels["app.kubernetes.io/name"] != "minato-dns"
+		return p.Name == pod || !isMinatoDNS(p) && (!switched || slices.ContainsFunc(p.Status.Conditions, isReady))
 	}) {
 		return nil
 	}
@@ -35,10 +36,16 @@ func (a API) ClaimQueries(ctx context.Context, pod string) error {
 	switch {
 	case err == nil:
 		a.Log.Info("no other program serves the cluster's DNS, so this pod takes its queries")
-	case len(servers) > 0:
+	case switched:
 		return fmt.Errorf("take the label k8s-app=kube-dns, which the older pods have (or set dns.serve=true): %w", err)
 	default:
 		a.Log.Warn("no pod has the label k8s-app=kube-dns, and this one cannot take it", "error", err)
 	}
 	return nil
+}
+
+func isMinatoDNS(p corev1.Pod) bool { return p.Labels["app.kubernetes.io/name"] == "minato-dns" }
+
+func isReady(c corev1.PodCondition) bool {
+	return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 }

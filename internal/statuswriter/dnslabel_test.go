@@ -16,6 +16,7 @@ func TestADNSPodTakesTheQueriesThatNoOtherProgramTakes(t *testing.T) {
 	for name, c := range map[string]struct {
 		program                    string // of the pod that has the label
 		phase                      corev1.PodPhase
+		besideBroken               bool // a CoreDNS that is not ready
 		refused, labelled, unready bool
 	}{
 		"before the switch":                       {program: "coredns"},
@@ -23,6 +24,7 @@ func TestADNSPodTakesTheQueriesThatNoOtherProgramTakes(t *testing.T) {
 		"an evicted CoreDNS is left":              {program: "coredns", phase: corev1.PodFailed, labelled: true},
 		"the template has lost the label":         {program: "minato-dns", labelled: true},
 		"the same, and the label is refused":      {program: "minato-dns", refused: true, unready: true},
+		"the same, beside a broken CoreDNS":       {program: "minato-dns", besideBroken: true, labelled: true},
 		"installed again":                         {labelled: true},
 		"nobody serves, and the label is refused": {refused: true},
 	} {
@@ -32,6 +34,10 @@ func TestADNSPodTakesTheQueriesThatNoOtherProgramTakes(t *testing.T) {
 			_ = client.Tracker().Add(&corev1.Pod{Status: corev1.PodStatus{Phase: c.phase}, ObjectMeta: metav1.ObjectMeta{
 				Namespace: "kube-system", Name: "old",
 				Labels: map[string]string{"k8s-app": "kube-dns", "app.kubernetes.io/name": c.program}}})
+		}
+		if c.besideBroken {
+			_ = client.Tracker().Add(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "coredns",
+				Labels: map[string]string{"k8s-app": "kube-dns"}}})
 		}
 		client.PrependReactor("patch", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return c.refused, nil, errors.New("refused")

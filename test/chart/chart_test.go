@@ -87,7 +87,7 @@ func TestWithoutAClusterTheChartMakesTheSameObjectsEachTime(t *testing.T) {
 		}
 	}
 	volumes := installation{}.objects(t).pods()["DaemonSet minato-system/minato-agent"].Spec.Volumes
-	if key := volumes[1].Secret; key.SecretName != "minato-shared" || key.Optional != nil {
+	if key := volumes[1].Secret; key.SecretName != "minato-shared" || *key.Optional {
 		t.Errorf("the agents do not wait for the controller's key: %+v", key)
 	}
 }

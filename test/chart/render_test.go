@@ -75,8 +75,8 @@ func (i installation) objects(t *testing.T) objects {
 	all, strict := objects{}, serializer.NewCodecFactory(scheme.Scheme, serializer.EnableStrict).UniversalDeserializer()
 	for name, text := range files {
 		for document := range strings.SplitSeq(strings.TrimPrefix(text, "---\n"), "\n---\n") {
-			object, kind, err := strict.Decode([]byte(document), nil, nil)
-			if runtime.IsNotRegisteredError(err) && kind.Group == "monitoring.coreos.com" {
+			object, _, err := strict.Decode([]byte(document), nil, nil)
+			if runtime.IsNotRegisteredError(err) && strings.HasPrefix(document, "apiVersion: monitoring.coreos.com/") {
 				object = new(unstructured.Unstructured)
 				err = yaml.Unmarshal([]byte(document), object)
 			}
@@ -84,7 +84,7 @@ func (i installation) objects(t *testing.T) objects {
 				t.Fatalf("%s: %v\n%s", name, err, document)
 			}
 			m := object.(metav1.Object)
-			key := kind.Kind + " " + path.Join(m.GetNamespace(), m.GetName())
+			key := object.GetObjectKind().GroupVersionKind().Kind + " " + path.Join(m.GetNamespace(), m.GetName())
 			if all[key] != nil {
 				t.Fatalf("%s is made twice", key)
 			}

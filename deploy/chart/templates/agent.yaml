@@ -112,10 +112,10 @@ spec:
         configMap: {name: minato-agent}
       {{- if and $controller .Values.agent.createHeartbeatKey (not (include "minato.connected" .)) }}
       - name: heartbeat # the pod waits until the controller has made the key
-        secret: {secretName: minato-shared, items: [{key: heartbeat-key, path: key}]}
+        secret: {secretName: minato-shared, optional: false, items: [{key: heartbeat-key, path: key}]}
       {{- else }}
       - name: heartbeat # docs/guides/loadbalancer.md says how to create this Secret
-        secret: {secretName: minato-heartbeat, optional: true}
+        secret: {secretName: minato-heartbeat, optional: true, items: [{key: key, path: key}]}
       {{- end }}
       {{- if $controller }}
       - name: shared

@@ -144,7 +144,7 @@ func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	}
 	var waiting []*model.Service
 	for svc := range s.Services() {
-		if l.Serves(svc) && !l.Foreign(svc) && len(svc.LoadBalancerAddrs) == 0 && len(svc.Request.Addrs) == 0 {
+		if l.Serves(svc) && !l.Foreign(svc) && len(svc.LoadBalancerAddrs) == 0 && len(svc.LoadBalancer.Addrs) == 0 {
 			waiting = append(waiting, svc)
 		}
 	}
@@ -162,7 +162,7 @@ func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 
 func (p *Pool) countWaiting(all []*model.Service, automatic bool) {
 	for _, svc := range all {
-		if (svc.Request.Pool == p.Name || svc.Request.Pool == "" && automatic) &&
+		if (svc.LoadBalancer.Pool == p.Name || svc.LoadBalancer.Pool == "" && automatic) &&
 			slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == p.IPv6 }) {
 			p.Waiting, p.First = p.Waiting+1, cmp.Or(p.First, svc.Name.String())
 		}

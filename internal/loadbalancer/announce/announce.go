@@ -140,7 +140,7 @@ type Plan struct {
 func (p *Plan) NodesChanged() bool { return p.nodesChanged }
 
 // Snapshot returns the snapshot that was planned.
-func (p *Plan) Snapshot() *model.Snapshot { return p.cluster.Snapshot }
+func (p *Plan) Snapshot() *model.Snapshot { return p.of.Snapshot }
 
 // New plans a snapshot.
 func New(s *model.Snapshot) *Plan { return (&Plan{}).Next(s) }

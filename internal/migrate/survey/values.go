@@ -27,6 +27,11 @@ func neededValues(c *Cluster) (all []report.Fault) {
 	if otherDomain {
 		need("the cluster's domain is "+domain+", and minato's pods assume another one", "clusterDomain="+domain)
 	}
+	if c.MinatoGetsQueries() && !getsQueries(c.MinatoDNS()) {
+		all = append(all, report.Fault{Text: "the DNS pods have taken the label " + DNSLabel + "=" + DNSValue +
+			" themselves, so a rollback to an older release would leave the cluster without DNS",
+			Advice: "run `" + Command("switch", []Component{DNS}, nil) + "`, or set dns.serve=true in the chart's values"})
+	}
 	if !slices.ContainsFunc(c.Agents(), c.AgentsProxy) {
 		return all
 	}

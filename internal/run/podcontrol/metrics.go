@@ -163,7 +163,7 @@ func (g gauges) certificates(s *model.Snapshot) {
 			listeners = append(listeners, set.Listeners...)
 		}
 		for _, l := range listeners {
-			add(object{"Gateway", gateway.Name.Namespace, gateway.Name.Name}, l.Certificates...)
+			add(object{"Gateway", gateway.Ref.Namespace, gateway.Ref.Name}, l.Certificates...)
 		}
 	}
 	for o, end := range earliest {
