@@ -189,5 +189,5 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 			survey.Some(moved), advice)
 	}
 	return errors.Join(fmt.Errorf("the move was undone: %w\n%s", cause, advice), b.finish(ctx, back),
-		b.end(ctx, whole, false))
+		b.end(ctx, whole, back == Revert))
 }
