@@ -20,7 +20,8 @@ func probeFlags(fs *flag.FlagSet) *probeMode {
 	fs.BoolVar(&m.server, "probe-server", false, "only tell each client the name of this pod and the client's address")
 	fs.StringVar(&m.ports, "probe-ports", "8080/tcp,8080/udp", "`ports` of --probe-server, with commas between them")
 	fs.BoolVar(&m.client, "probe-client", false, "carry out the probes on standard input, print the results and exit")
-	fs.StringVar(&m.order, attempt.OrderFlag, "", "make the connection that this `JSON` describes, print the result and exit")
+	fs.StringVar(&m.order, attempt.OrderFlag, "",
+		"make the connection that this `JSON` describes, print the result and exit")
 	return m
 }
 

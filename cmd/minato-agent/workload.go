@@ -124,7 +124,8 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 }
 
 func controllerConfig(cfg agent.Config) (c *workload.Controller, err error) {
-	c = &workload.Controller{NodeName: cfg.NodeName, Dir: shared.Dir(cfg.ControllerDir), MetalLBMetrics: cfg.MetalLBMetrics}
+	c = &workload.Controller{NodeName: cfg.NodeName, Dir: shared.Dir(cfg.ControllerDir),
+		MetalLBMetrics: cfg.MetalLBMetrics}
 	if cfg.Components.LoadBalancer {
 		c.Pools = &cfg.LoadBalancing
 	}

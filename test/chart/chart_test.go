@@ -108,7 +108,8 @@ func TestNoPaidLoadBalancerIsMadeUnasked(t *testing.T) {
 		"a cluster without Nodes": {installation{cluster: []string{systemNamespace()}}, "NodePort"},
 		"the version of a cloud":  {installation{version: "v1.31.2-eks-7f9249a"}, "NodePort"},
 		"an API of a cloud":       {installation{apis: []string{"networking.gke.io/v1"}}, "NodePort"},
-		"asked for":               {installation{cluster: cloud, values: "ingress: {service: {type: LoadBalancer}}"}, "LoadBalancer"},
+		"asked for": {installation{cluster: cloud, values: "ingress: {service: {type: LoadBalancer}}"},
+			"LoadBalancer"},
 		"it exists": {installation{cluster: []string{cloud[0],
 			object("v1", "Service", "minato-system/minato-ingress", "spec: {type: LoadBalancer}")}}, "LoadBalancer"},
 	} {

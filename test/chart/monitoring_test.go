@@ -23,7 +23,8 @@ func rulesOf(t *testing.T, values string) string {
 
 func TestTheManualHasEveryAlertAndEveryMetricOfOne(t *testing.T) {
 	rules := rulesOf(t, "monitoring: {alerts: true}")
-	for page, pattern := range map[string]string{"operate/monitoring.md": `Minato\w+`, "reference/metrics.md": `minato_\w+`} {
+	for page, pattern := range map[string]string{"operate/monitoring.md": `Minato\w+`,
+		"reference/metrics.md": `minato_\w+`} {
 		text, err := os.ReadFile("../../docs/" + page)
 		names := regexp.MustCompile(pattern).FindAllString(rules, -1)
 		if err != nil || len(names) < 10 {

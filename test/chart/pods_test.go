@@ -30,7 +30,8 @@ func TestEveryWorkloadTakesTheUsualValuesOfPods(t *testing.T) {
 	all := installation{values: "agent: &pods " + values + "\ndns: *pods\ningress: *pods\ncontroller: *pods"}.objects(t)
 	for key, pod := range all.pods() {
 		env := pod.Spec.Containers[0].Env
-		if pod.Labels["team"] != "net" || pod.Labels["app.kubernetes.io/name"] == "other" || pod.Annotations["note"] != "a: b" ||
+		if pod.Labels["team"] != "net" || pod.Labels["app.kubernetes.io/name"] == "other" ||
+			pod.Annotations["note"] != "a: b" ||
 			env[len(env)-1].Value != "50" || pod.Spec.PriorityClassName != "high" || pod.Spec.Affinity.PodAntiAffinity == nil {
 			t.Errorf("%s has %+v", key, pod)
 		}
@@ -72,7 +73,8 @@ func TestIngressOnEveryNodeWithFixedPorts(t *testing.T) {
 	if all["DaemonSet"+name] == nil || all["Deployment"+name] != nil || all["PodDisruptionBudget"+name] != nil {
 		t.Error("the pods are not those of a DaemonSet alone")
 	}
-	if ports := get[*corev1.Service](t, all, "Service"+name).Spec.Ports; ports[0].NodePort != 30080 || ports[1].NodePort != 30443 {
+	if ports := get[*corev1.Service](t, all, "Service"+name).Spec.Ports; ports[0].NodePort != 30080 ||
+		ports[1].NodePort != 30443 {
 		t.Errorf("the ports are %v", ports)
 	}
 }

@@ -30,7 +30,8 @@ func TestAlerts(t *testing.T) {
 	c.expose(t)
 	c.expectCalm(t)
 	for _, query := range []string{`metallb_allocator_addresses_in_use_total{pool="default"} == 1`,
-		`metallb_speaker_announced{protocol="layer2", ip="` + c.address + `"}`, "metallb_k8s_client_config_loaded_bool == 1"} {
+		`metallb_speaker_announced{protocol="layer2", ip="` + c.address + `"}`,
+		"metallb_k8s_client_config_loaded_bool == 1"} {
 		c.awaitResult(t, query)
 	}
 
@@ -55,10 +56,13 @@ func TestAlerts(t *testing.T) {
 		{own + "scale deployment minato-controller --replicas=0", own + "scale deployment minato-controller --replicas=1",
 			"no pod of minato-controller is ready", "NoAllocator"},
 		{pools + "delete l2advertisement default", pool, "no node announces " + c.address, "AddressUnannounced"},
-		{"kubectl create service loadbalancer more --tcp=80", "kubectl delete service more", "pool default is full", "PoolFull"},
-		{pools + "apply -f " + bgp + "; " + pools + "delete l2advertisement default", pools + "delete -f " + bgp + "; " + pool,
+		{"kubectl create service loadbalancer more --tcp=80", "kubectl delete service more", "pool default is full",
+			"PoolFull"},
+		{pools + "apply -f " + bgp + "; " + pools + "delete l2advertisement default",
+			pools + "delete -f " + bgp + "; " + pool,
 			"no node announces " + c.address, "BGPSessionDown"},
-		{pools + `patch ipaddresspool default --type=merge -p '{"spec":{"addresses":["nonsense"]}}'`, pool, "nonsense", "Fault"},
+		{pools + `patch ipaddresspool default --type=merge -p '{"spec":{"addresses":["nonsense"]}}'`, pool, "nonsense",
+			"Fault"},
 		{fmt.Sprintf(corefile, ""), fmt.Sprintf(corefile, `\n}`), "Corefile", "Fault"},
 	} {
 		t.Log(time.Now().Format(time.TimeOnly), o.cause)
@@ -73,7 +77,8 @@ func TestAlerts(t *testing.T) {
 
 	t.Log("a certificate ends tomorrow")
 	c.shell(t, "cd "+c.dir+`
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=web.test -keyout web.key -out web.crt
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=web.test \
+  -keyout web.key -out web.crt
 kubectl create secret tls web --key=web.key --cert=web.crt
 kubectl patch ingress web -p '{"spec":{"tls":[{"hosts":["web.test"],"secretName":"web"}]}}'`)
 	c.awaitResult(t, `ALERTS{alertstate="firing", alertname="MinatoCertificateExpires", name="web"}`)

@@ -36,8 +36,8 @@ func expectPackages(t testing.TB) {
 	}
 }
 
-// fromConda returns the path of a program of Kubernetes, of helm, or of helm3. The folder $KUBERNETES comes first. Otherwise the
-// program is that of conda-forge, which is installed at the first need.
+// fromConda returns the path of a program of Kubernetes, of helm, or of helm3. The folder $KUBERNETES comes first.
+// Otherwise the program is that of conda-forge, which is installed at the first need.
 func fromConda(t testing.TB, name string) string {
 	t.Helper()
 	if dir := os.Getenv("KUBERNETES"); dir != "" {

@@ -43,7 +43,8 @@ func (c operated) release(chart, tag string) []string {
 }
 
 func (c operated) today(flags ...string) []string {
-	return slices.Concat(c.release("../../deploy/chart", "latest"), []string{"--set=controller.createPoolCRDs=true"}, flags)
+	return slices.Concat(c.release("../../deploy/chart", "latest"), []string{"--set=controller.createPoolCRDs=true"},
+		flags)
 }
 
 // expose gives the Ingress its address.
@@ -164,7 +165,8 @@ func (c operated) week(t *testing.T, with tool) {
 // expectNoUninstall tries to uninstall, and makes the release usable again as the refusal says.
 func (c operated) expectNoUninstall(t *testing.T, helm string) {
 	t.Helper()
-	_, err := c.Outside.Try(helm, "uninstall", "minato", "--namespace=minato-system", "--kubeconfig="+c.Kubeconfig("admin"))
+	_, err := c.Outside.Try(helm, "uninstall", "minato", "--namespace=minato-system",
+		"--kubeconfig="+c.Kubeconfig("admin"))
 	if err == nil || !strings.Contains(err.Error(), "minato migrate cluster --revert") {
 		t.Fatalf("helm uninstall after a switch: %v", err)
 	}

@@ -39,7 +39,8 @@ func (r *Router) openBGPDRoutes() (all []Route, err error) {
 		err = json.Unmarshal(out, &table)
 	}
 	for _, p := range table.RIB {
-		all = append(all, Route{Prefix: p.Prefix, NextHop: p.NextHop, Origin: p.Origin, Path: p.ASPath, LocalPref: p.LocalPref})
+		all = append(all, Route{Prefix: p.Prefix, NextHop: p.NextHop, Origin: p.Origin, Path: p.ASPath,
+			LocalPref: p.LocalPref})
 	}
 	return all, err
 }

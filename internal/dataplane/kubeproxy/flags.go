@@ -94,8 +94,8 @@ func encode[T bool | string | []string | map[string]json.RawMessage](value T) js
 	return text
 }
 
-// NodeArgs returns the command line of k3s or RKE2, which they publish in an annotation of their Node, together with the
-// settings of config.yaml. It is empty on other nodes.
+// NodeArgs returns the command line of k3s or RKE2, which they publish in an annotation of their Node, together with
+// the settings of config.yaml. It is empty on other nodes.
 func NodeArgs(annotations map[string]string) (words []string) {
 	_ = json.Unmarshal([]byte(cmp.Or(annotations["k3s.io/node-args"], annotations["rke2.io/node-args"])), &words)
 	return words

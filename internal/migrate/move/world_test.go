@@ -491,7 +491,8 @@ func (w *world) state() map[string]string {
 	for _, o := range must(w.api.DiscoveryV1().EndpointSlices("").List(background, all)).Items {
 		add("EndpointSlice", &o, nil)
 	}
-	for _, o := range must(w.api.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().List(background, all)).Items {
+	for _, o := range must(w.api.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings().List(background,
+		all)).Items {
 		add("Binding", &o, o.Spec)
 	}
 	for _, o := range w.pods() {

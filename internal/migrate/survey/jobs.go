@@ -102,7 +102,8 @@ func judgeProxy(c *Cluster, j *report.Job) {
 		covers := func(d *appsv1.DaemonSet) bool { // its pods may be in another namespace
 			return !Stopped(d) && Fits(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
 		}
-		old, own := kubeProxy[n.Name] || slices.ContainsFunc(sets, covers), agent[n.Name] || slices.ContainsFunc(agents, covers)
+		old, own := kubeProxy[n.Name] || slices.ContainsFunc(sets, covers), agent[n.Name] || slices.ContainsFunc(agents,
+			covers)
 		if old {
 			j.Serve("kube-proxy")
 		}
@@ -115,7 +116,8 @@ func judgeProxy(c *Cluster, j *report.Job) {
 	}
 	if slices.Sort(j.ServedBy); len(bare) > 0 && !everywhere && len(sets)+len(agents)+len(c.StaticKubeProxies()) > 0 {
 		j.Fail("neither kube-proxy nor an agent is ready on "+Some(bare)+", so Services fail there, or lead to old endpoints",
-			"`kubectl describe daemonset` says why; `"+Command("revert", []Component{Proxy}, nil)+"` starts a stopped kube-proxy")
+			"`kubectl describe daemonset` says why; `"+Command("revert", []Component{Proxy},
+				nil)+"` starts a stopped kube-proxy")
 	}
 }
 
@@ -148,7 +150,8 @@ func judgeDNS(c *Cluster, j *report.Job) {
 
 func dnsAdvice(c *Cluster) string {
 	if d := c.MinatoDNS(); d != nil && hasReadyPod(d) {
-		return "the pods of minato-dns are ready; give them the queries with `" + Command("switch", []Component{DNS}, nil) + "`"
+		return "the pods of minato-dns are ready; give them the queries with `" + Command("switch", []Component{DNS},
+			nil) + "`"
 	}
 	return "`kubectl -n kube-system describe deployments` says why; `" + Command("revert", []Component{DNS}, nil) +
 		"` starts a stopped CoreDNS"
@@ -187,7 +190,8 @@ func judgeBalancer(c *Cluster, j *report.Job) {
 			"`kubectl describe daemonset` says why. The agents leave the addresses alone while MetalLB has pods")
 	}
 	if all := c.own(controllerName); j.Needed && !yields && len(all) > 0 && !slices.ContainsFunc(all, hasReadyPod) {
-		j.Fail("no pod of "+controllerName+" is ready, so new Services get no address", "`kubectl describe deployment` says why")
+		j.Fail("no pod of "+controllerName+" is ready, so new Services get no address",
+			"`kubectl describe deployment` says why")
 	}
 }
 
@@ -250,8 +254,12 @@ func readyClasses(c *Cluster) map[string][]string {
 		}
 		all[class] = programs
 	}
-	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !slices.Contains(c.Components(d), Ingress) })
-	agentsReady := slices.ContainsFunc(agents, func(d *appsv1.DaemonSet) bool { return !Stopped(d) && d.Status.NumberReady > 0 })
+	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
+		return !slices.Contains(c.Components(d), Ingress)
+	})
+	agentsReady := slices.ContainsFunc(agents, func(d *appsv1.DaemonSet) bool {
+		return !Stopped(d) && d.Status.NumberReady > 0
+	})
 	controllers := c.controllers()
 	for _, o := range c.Classes {
 		if o.Spec.Controller == source.IngressController {

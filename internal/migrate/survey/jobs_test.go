@@ -20,8 +20,9 @@ func TestWhoServesEachJob(t *testing.T) {
 	class := object("networking.k8s.io/v1", "IngressClass", "", "minato", "spec: {controller: minato.io/ingress}")
 	ingress := class + object("networking.k8s.io/v1", "Ingress", "shop", "web", "spec: {ingressClassName: minato}")
 	proxies := func(kind, status string) string {
-		return object("apps/v1", kind, "minato-system", "minato-ingress", "status: {"+status+"}, spec: {template: {metadata: "+
-			"{labels: {app.kubernetes.io/name: minato-ingress, minato.io/class: minato}}, spec: {containers: [{}]}}}")
+		return object("apps/v1", kind, "minato-system", "minato-ingress",
+			"status: {"+status+"}, spec: {template: {metadata: "+
+				"{labels: {app.kubernetes.io/name: minato-ingress, minato.io/class: minato}}, spec: {containers: [{}]}}}")
 	}
 	// balanced has a Service with an address, its pool and a peer, and no MetalLB.
 	_, balanced, _ := strings.Cut(surveytest.MetalLB, "caBundle: abcd}}}}}")
@@ -59,7 +60,8 @@ func TestWhoServesEachJob(t *testing.T) {
 			words: "no node announces 198.51.100.1 of shop/web: n1: the node has no BGPPeer"},
 		"no advertisement": {replace: unadvertised, more: balanced + ready(balancers), words: "no L2Advertisement",
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent]! ingress[]"},
-		"Calico advertises": {replace: unadvertised, want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]",
+		"Calico advertises": {replace: unadvertised,
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]",
 			more: balanced + ready(balancers) + object("crd.projectcalico.org/v1", "BGPConfiguration", "", "default",
 				"spec: {serviceLoadBalancerIPs: [{cidr: 198.51.100.0/24}]}")},
 		"an application without endpoints": {replace: []string{"nodeName: n1}", "conditions: {ready: false}}"},

@@ -62,8 +62,8 @@ type peerRoute struct {
 	prefix netip.Prefix
 }
 
-// routesOf returns the routes that some nodes advertise for an address. With whole, an aggregate has the length that its
-// advertisement says, as in MetalLB.
+// routesOf returns the routes that some nodes advertise for an address. With whole, an aggregate has the length that
+// its advertisement says, as in MetalLB.
 func routesOf(a *announce.Announcement, nodes []string, whole bool) map[peerRoute]bool {
 	all := map[peerRoute]bool{}
 	for _, node := range nodes {
@@ -105,7 +105,10 @@ func compareWithMetalLB(all *checker, speaker *appsv1.DaemonSet, after *announce
 	if len(c.findings) == 0 {
 		c.compareStatuses()
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(c.findings), func(a, b [2]string) int { return cmp.Compare(a[0], b[0]) }) {
+	for _, key := range slices.SortedFunc(maps.Keys(c.findings), func(a, b [2]string) int {
+		return cmp.Compare(a[0],
+			b[0])
+	}) {
 		c.addFor(c.findings[key], Blocks, LoadBalancer, "changes", key[0], key[1])
 	}
 }
@@ -153,7 +156,8 @@ func (c comparison) compareAnnouncement(before *announce.Announcement, speaking 
 	}
 }
 
-// compareStatuses takes MetalLB's own word for what it announces, which also covers differences that are not known here.
+// compareStatuses takes MetalLB's own word for what it announces, which also covers differences that are not known
+// here.
 func (c comparison) compareStatuses() {
 	const advice = "`minato explain ADDRESS:PORT --from lan` says why; if the status object is outdated, delete it"
 	for _, kind := range []string{layer2Statuses, bgpStatuses} {
@@ -184,7 +188,8 @@ func (c comparison) compareStatuses() {
 			switch {
 			case idle:
 			case kind == layer2Statuses && !onLAN:
-				c.lose(s.Name.String(), "MetalLB says that it announces these Services on the LAN, and minato would not: %s", advice)
+				c.lose(s.Name.String(), "MetalLB says that it announces these Services on the LAN, and minato would not: %s",
+					advice)
 			case len(peers) > 0:
 				c.lose(s.Name.String()+" from "+field("node")+" to "+strings.Join(peers, " and "),
 					"MetalLB says that it advertises these Services, and minato would not: %s", advice)

@@ -29,7 +29,8 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 	excluded := []string{"labels: {}", "labels: {node.kubernetes.io/exclude-from-external-load-balancers: ''}"}
 	local := []string{"Policy: Cluster", "Policy: Local"}
 	status := func(kind, rest string) string {
-		return object("metallb.io/v1beta1", kind, namespace, "a", "status: {serviceNamespace: shop, serviceName: web, "+rest+"}")
+		return object("metallb.io/v1beta1", kind, namespace, "a",
+			"status: {serviceNamespace: shop, serviceName: web, "+rest+"}")
 	}
 	const changes = "blocks changes, " + ecmp
 	for name, c := range map[string]struct {

@@ -133,7 +133,9 @@ func (w *Workloads) own(name string) []*appsv1.Deployment {
 		trusted = append(trusted, d.Namespace)
 	}
 	all := where(w.Deployments, func(d *appsv1.Deployment) bool { return d.Spec.Template.Labels[NameLabel] == name })
-	for _, d := range where(w.DaemonSets, func(d *appsv1.DaemonSet) bool { return d.Spec.Template.Labels[NameLabel] == name }) {
+	for _, d := range where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
+		return d.Spec.Template.Labels[NameLabel] == name
+	}) {
 		all = append(all, AsDeployment(d))
 	}
 	return slices.DeleteFunc(all, func(d *appsv1.Deployment) bool { return !slices.Contains(trusted, d.Namespace) })
@@ -143,7 +145,8 @@ func (w *Workloads) own(name string) []*appsv1.Deployment {
 func AsDeployment(d *appsv1.DaemonSet) *appsv1.Deployment {
 	s := d.Status
 	view := &appsv1.Deployment{ObjectMeta: d.ObjectMeta,
-		Spec: appsv1.DeploymentSpec{Replicas: &s.DesiredNumberScheduled, Selector: d.Spec.Selector, Template: d.Spec.Template},
+		Spec: appsv1.DeploymentSpec{Replicas: &s.DesiredNumberScheduled, Selector: d.Spec.Selector,
+			Template: d.Spec.Template},
 		Status: appsv1.DeploymentStatus{ObservedGeneration: s.ObservedGeneration, Replicas: s.CurrentNumberScheduled,
 			UpdatedReplicas: s.UpdatedNumberScheduled, ReadyReplicas: s.NumberReady, AvailableReplicas: s.NumberAvailable}}
 	view.Kind = "DaemonSet"

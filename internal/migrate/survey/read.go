@@ -99,7 +99,8 @@ func CustomResources() []schema.GroupVersionResource {
 
 // jobResources say who serves the jobs, and checkedResources only matter for a move.
 func jobResources() []schema.GroupVersionResource {
-	return append(inVersion("v1beta1", metalLBPools), inVersion("v1", felixConfigurations, calicoInstallations, calicoBGP)...)
+	return append(inVersion("v1beta1", metalLBPools), inVersion("v1", felixConfigurations, calicoInstallations,
+		calicoBGP)...)
 }
 
 func checkedResources() []schema.GroupVersionResource {

@@ -13,7 +13,8 @@ import (
 // startLeader takes part in elections, if the components have work that only one agent of the cluster may do.
 func (a *agent) startLeader() {
 	if c := a.Components; a.ControllerDir == "" && (c.DNS || c.LoadBalancer || c.Ingress) {
-		election := leader.Election{Client: a.api.Client, Lease: allocator.Lease(), Name: a.NodeName, Candidates: a.candidates}
+		election := leader.Election{Client: a.api.Client, Lease: allocator.Lease(), Name: a.NodeName,
+			Candidates: a.candidates}
 		a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.lead) })
 	}
 }

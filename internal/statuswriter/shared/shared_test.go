@@ -41,7 +41,8 @@ func TestTheSecretGetsItsValuesAndKeepsThemWhenItIsReplaced(t *testing.T) {
 						Data: map[string]string{key: text}}
 				}
 				meta := metav1.ObjectMeta{Namespace: "own", Name: name}
-				client := fake.NewClientset(&corev1.Secret{ObjectMeta: meta, Data: map[string][]byte{heartbeatKey: []byte(c.stored)}},
+				client := fake.NewClientset(&corev1.Secret{ObjectMeta: meta,
+					Data: map[string][]byte{heartbeatKey: []byte(c.stored)}},
 					system("kubeadm-config", "ClusterConfiguration", "controlPlaneEndpoint: api.test\r\n"),
 					system("kube-proxy", "kubeconfig.conf",
 						"{apiVersion: v1, kind: Config, clusters: [{name: a, cluster: {server: 'https://[fd00::1]'}}]}"))
@@ -68,7 +69,8 @@ func TestTheSecretGetsItsValuesAndKeepsThemWhenItIsReplaced(t *testing.T) {
 					!slices.Equal(names, []string{"[fd00::1]:443", "api.test:6443"}) {
 					t.Fatalf("the key is %q, and the names are %q", key, names)
 				}
-				if _, err := client.CoreV1().Secrets("own").Update(ctx, &corev1.Secret{ObjectMeta: meta}, metav1.UpdateOptions{}); err != nil {
+				if _, err := client.CoreV1().Secrets("own").Update(ctx, &corev1.Secret{ObjectMeta: meta},
+					metav1.UpdateOptions{}); err != nil {
 					t.Fatal(err)
 				}
 				if again, more := mount(); again != key || !slices.Equal(more, names) {

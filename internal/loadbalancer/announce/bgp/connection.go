@@ -52,7 +52,8 @@ type connection struct {
 	*terms
 	table  *table
 	report func(routes int, problem string) // after each change
-	// wantedKeepalive returns the keepalive time of the BGPPeer as it is now. The table wakes the connection for a new one.
+	// wantedKeepalive returns the keepalive time of the BGPPeer as it is now. The table wakes the connection for a new
+	// one.
 	wantedKeepalive func() time.Duration
 	paths           <-chan path // with other next hops; may be nil
 

@@ -73,8 +73,8 @@ func listAddrs() ([]netlink.Addr, error) {
 	return netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 }
 
-// followHops sends the path again whenever its next hops have changed, until ctx ends. A link may get its address of the
-// other IP family late, as from a router advertisement, or get another one.
+// followHops sends the path again whenever its next hops have changed, until ctx ends. A link may get its address of
+// the other IP family late, as from a router advertisement, or get another one.
 func (p path) followHops(ctx context.Context, cfg *Config, changed chan<- path) {
 	const missing, complete = time.Second, 10 * time.Second
 	for {
