@@ -29,8 +29,8 @@ metadata:
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: minato-agent}
-  updateStrategy: # the new agent of a node takes over from the old one while both run, so that clients notice nothing
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  # The new agent of a node takes over from the old one while both run, so that clients notice nothing.
+  updateStrategy: {"rollingUpdate":{"maxSurge":1,"maxUnavailable":0}}
   template:
     metadata:
       labels: {"app.kubernetes.io/name":"minato-agent"}

@@ -73,7 +73,7 @@ dns:
 # One workload, Service and account for each class.
 ingress:
   enabled: true
-  classes: # each can override the keys below; `minato: null` leaves that class out
+  classes: # each can override the keys below, or clear one with {}; `minato: null` leaves that class out
     minato: {}
   createClass: true # false: the IngressClass exists. A class in its own config.take-over-class is never created
   # Also serve the GatewayClass of the same name, which appears once the cluster has the CRDs of the Gateway API.

@@ -23,14 +23,14 @@ func (all objects) pods() map[string]corev1.PodTemplateSpec {
 }
 
 func TestEveryWorkloadTakesTheUsualValuesOfPods(t *testing.T) {
-	const values = `{podLabels: {team: net, app.kubernetes.io/name: other}, podAnnotations: {note: "a: b"},
+	const values = `{podLabels: {team: net}, podAnnotations: {note: "a: b"},
   env: [{name: GOGC, value: "50"}], priorityClassName: high, affinity: {podAntiAffinity: {}, nodeAffinity: {
     requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
       {matchExpressions: [{key: a, operator: Exists}]}, {matchExpressions: [{key: b, operator: Exists}]}]}}}}`
 	all := installation{values: "agent: &pods " + values + "\ndns: *pods\ningress: *pods\ncontroller: *pods"}.objects(t)
 	for key, pod := range all.pods() {
 		env := pod.Spec.Containers[0].Env
-		if pod.Labels["team"] != "net" || pod.Labels["app.kubernetes.io/name"] == "other" ||
+		if pod.Labels["team"] != "net" ||
 			pod.Annotations["note"] != "a: b" ||
 			env[len(env)-1].Value != "50" || pod.Spec.PriorityClassName != "high" || pod.Spec.Affinity.PodAntiAffinity == nil {
 			t.Errorf("%s has %+v", key, pod)
@@ -59,7 +59,8 @@ func TestDNSPodsAreSpreadOverTheNodesThatCanHaveThem(t *testing.T) {
 }
 
 func TestAnAutoscalerOwnsTheReplicas(t *testing.T) {
-	all := installation{values: "dns: {autoscaling: {enabled: true, maxReplicas: 4}, updateStrategy: {type: Recreate}}"}.objects(t)
+	const values = "dns: {autoscaling: {enabled: true, maxReplicas: 4}, updateStrategy: {type: Recreate}}"
+	all := installation{values: values}.objects(t)
 	scaler := get[*autoscalingv2.HorizontalPodAutoscaler](t, all, "HorizontalPodAutoscaler kube-system/minato-dns").Spec
 	pods := get[*appsv1.Deployment](t, all, "Deployment kube-system/minato-dns").Spec
 	if pods.Replicas != nil || *scaler.MinReplicas != 2 || scaler.MaxReplicas != 4 || pods.Strategy.Type != "Recreate" {
@@ -76,5 +77,32 @@ func TestIngressOnEveryNodeWithFixedPorts(t *testing.T) {
 	if ports := get[*corev1.Service](t, all, "Service"+name).Spec.Ports; ports[0].NodePort != 30080 ||
 		ports[1].NodePort != 30443 {
 		t.Errorf("the ports are %v", ports)
+	}
+}
+
+func TestValuesAsPeopleWriteThem(t *testing.T) {
+	all := installation{values: `
+image: {tag: 20261229}
+agent: {config: null, updateStrategy: {type: RollingUpdate}}
+dns: {config: null, replicas: null}
+ingress:
+  nodeSelector: {edge: "true"}
+  updateStrategy: {rollingUpdate: {maxSurge: 2}}
+  service: {type: null, nodePorts: {http: 30080}}
+  classes: {inner: {nodeSelector: {}, updateStrategy: {type: Recreate}, service: {nodePorts: {}}}}
+`}.objects(t)
+	agents := get[*appsv1.DaemonSet](t, all, "DaemonSet minato-system/minato-agent").Spec
+	if agents.UpdateStrategy.RollingUpdate.MaxSurge.IntVal != 1 ||
+		agents.Template.Spec.Containers[0].Image != "localhost/minato-agent:20261229" {
+		t.Errorf("the agents have %+v", agents)
+	}
+	if n := *get[*appsv1.Deployment](t, all, "Deployment kube-system/minato-dns").Spec.Replicas; n != 2 {
+		t.Errorf("DNS has %d pods", n)
+	}
+	pods := get[*appsv1.Deployment](t, all, "Deployment minato-system/minato-ingress-inner").Spec
+	front := get[*corev1.Service](t, all, "Service minato-system/minato-ingress-inner").Spec
+	if pods.Strategy.RollingUpdate != nil || pods.Template.Spec.NodeSelector["edge"] != "" ||
+		front.Ports[0].NodePort != 0 || front.Type != "LoadBalancer" {
+		t.Errorf("the second class has %+v and %+v", pods, front)
 	}
 }

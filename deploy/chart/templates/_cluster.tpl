@@ -38,7 +38,7 @@
   {{- $_ := set $found "cluster-cidr" (splitList "," $kubeadm.podSubnet) -}}
 {{- end -}}
 {{- if (.Values.monitoring | default dict).monitors }}{{ $_ := set $found "metrics-address" "0.0.0.0" }}{{ end -}}
-{{- mergeOverwrite $found .Values.agent.config | toYaml -}}
+{{- mergeOverwrite $found (.Values.agent.config | default dict) | toYaml -}}
 {{- end -}}
 
 {{/*
@@ -67,7 +67,7 @@ of Nodes, and taints them until then. If no Node can be seen, the version and th
 
 {{/* The namespace of the pools. */}}
 {{- define "minato.pools" -}}
-{{- index .Values.agent.config "pool-namespace" | default "metallb-system" -}}
+{{- index (.Values.agent.config | default dict) "pool-namespace" | default "metallb-system" -}}
 {{- end -}}
 
 {{/* "true" if that namespace will exist, so that rights can be limited to it. */}}

@@ -11,7 +11,7 @@ pods' ports for tcp-services and udp-services; target, the target port for HTTP,
 {{- define "minato.front" -}}
 {{- $service := .values.service -}}
 {{- $own := dict "minato.io/prefer-last-address" "true" "minato.io/excluded-nodes-as-last-resort" "true" -}}
-{{- $type := $service.type -}}
+{{- $type := $service.type | default "auto" -}}
 {{- if eq $type "auto" }}{{ $type = include "minato.serviceType" . }}{{ end -}}
 {{- $fixed := $service.nodePorts | default dict -}}
 {{- if and $fixed (eq $type "ClusterIP") -}}
@@ -37,7 +37,7 @@ metadata:
   annotations: {{ merge (dict) ($service.annotations | default dict) $own | toJson }}
 spec:
   type: {{ $type }}
-  {{- $class := $service.loadBalancerClass | default (index .root.Values.agent.config "load-balancer-class") }}
+  {{- $class := $service.loadBalancerClass | default (index (.root.Values.agent.config | default dict) "load-balancer-class") }}
   {{- if and $class (eq $type "LoadBalancer") }}
   loadBalancerClass: {{ quote $class }}
   {{- end }}

@@ -4,7 +4,8 @@ out the defaults of newer values, so any of those may be missing.
 */}}
 
 {{- define "minato.image" -}}
-image: {{ .root.Values.image.repository }}:{{ .root.Values.image.tag }}
+{{- $tag := .root.Values.image.tag -}}
+image: {{ .root.Values.image.repository }}:{{ ternary (int64 $tag) $tag (kindIs "float64" $tag) }}
 imagePullPolicy: {{ .root.Values.image.pullPolicy }}
 env:
 - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
@@ -18,8 +19,22 @@ env:
 
 {{/* The metadata of pods with the labels .labels. They restart when the text .config changes. */}}
 {{- define "minato.podMetadata" -}}
+{{- range $key, $value := .values.podLabels -}}
+  {{- if or (and (hasKey $.labels $key) (ne $value (index $.labels $key))) (and (eq $key "k8s-app") (eq $value "kube-dns")) -}}
+    {{- fail (printf "podLabels has %s, which the chart sets itself; to give the DNS pods queries, set dns.serve" $key) -}}
+  {{- end -}}
+{{- end -}}
 labels: {{ merge (dict) .labels (.values.podLabels | default dict) | toJson }}
 annotations: {{ merge (dict "minato.io/config" (sha256sum .config)) (.values.podAnnotations | default dict) | toJson }}
+{{- end -}}
+
+{{/* How pods are replaced. A rolling update without numbers gets the safe ones: .surge pods start before any ends. */}}
+{{- define "minato.strategy" -}}
+{{- $strategy := deepCopy (.values.updateStrategy | default dict) -}}
+{{- if and (not $strategy.rollingUpdate) (eq ($strategy.type | default "RollingUpdate") "RollingUpdate") -}}
+  {{- $_ := set $strategy "rollingUpdate" (dict "maxSurge" .surge "maxUnavailable" (sub 1 .surge)) -}}
+{{- end -}}
+{{- toJson $strategy -}}
 {{- end -}}
 
 {{/* Where the pods may run. Optional: priority, the default class; affinity, in the place of that of the values. */}}
@@ -67,6 +82,9 @@ namespace, priority, spread for what happens if the pods cannot be spread, and p
 {{- $agents := .root.Release.Namespace -}}
 {{- $everyNode := eq (.values.kind | default "Deployment") "DaemonSet" -}}
 {{- $scaling := .values.autoscaling | default dict -}}
+{{- if and $scaling.enabled (gt (int ($scaling.minReplicas | default 2)) (int ($scaling.maxReplicas | default 10))) -}}
+  {{- fail (printf "the autoscaling of %s has more minReplicas than maxReplicas" .name) -}}
+{{- end -}}
 {{- if and $everyNode (or $scaling.enabled .values.topologySpreadConstraints) -}}
   {{- fail (printf "%s is a DaemonSet, which can have neither autoscaling nor topologySpreadConstraints" .name) -}}
 {{- end -}}
@@ -162,18 +180,12 @@ metadata:
   {{- end }}
 spec:
   {{- if not (or $everyNode $scaling.enabled) }}
-  replicas: {{ .values.replicas }}
+  replicas: {{ ternary 2 .values.replicas (kindIs "invalid" .values.replicas) }}
   {{- end }}
   selector: {matchLabels: {{ toJson .selector }}}
   minReadySeconds: 3 # so that all nodes know a new pod before an old one ends
-  {{ ternary "updateStrategy" "strategy" $everyNode }}:
-    {{- if .values.updateStrategy }}
-    {{- toYaml .values.updateStrategy | nindent 4 }}
-    {{- else if .values.hostPorts }}
-    rollingUpdate: {maxSurge: 0, maxUnavailable: 1} # a new pod may need the ports of an old one
-    {{- else }}
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-    {{- end }}
+  {{- $surge := ternary 0 1 (not (empty .values.hostPorts)) }}{{/* a new pod may need the ports of an old one */}}
+  {{ ternary "updateStrategy" "strategy" $everyNode }}: {{ include "minato.strategy" (dict "values" .values "surge" $surge) }}
   template:
     metadata:
       {{- $labels := merge (dict) .selector (.labels | default dict) }}
@@ -188,6 +200,11 @@ spec:
       {{- if .values.topologySpreadConstraints }}
       topologySpreadConstraints:
       {{- range .values.topologySpreadConstraints }}
+      {{- range $key, $value := dig "labelSelector" "matchLabels" dict . }}
+        {{- if ne $value (get (merge (dict) $labels ($.values.podLabels | default dict)) $key) }}
+          {{- fail (printf "a spread constraint of %s selects %s=%s, which its pods lack; leave out the labelSelector" $.name $key $value) }}
+        {{- end }}
+      {{- end }}
       - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (dict "matchLabels" $.selector)) | toJson }}
       {{- end }}
       {{- else if not $everyNode }}

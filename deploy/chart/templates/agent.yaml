@@ -43,12 +43,8 @@ metadata:
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: minato-agent}
-  {{- with .Values.agent.updateStrategy }}
-  updateStrategy: {{ toJson . }}
-  {{- else }}
-  updateStrategy: # the new agent of a node takes over from the old one while both run, so that clients notice nothing
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-  {{- end }}
+  # The new agent of a node takes over from the old one while both run, so that clients notice nothing.
+  updateStrategy: {{ include "minato.strategy" (dict "values" .Values.agent "surge" 1) }}
   template:
     metadata:
       {{- include "minato.podMetadata" $pods | nindent 6 }}

@@ -1,7 +1,7 @@
 {{- if .Values.dns.enabled -}}
 {{- $workload := dict "root" . "values" .Values.dns "workload" "dns" "name" "minato-dns" "namespace" "kube-system"
   "selector" (dict "app.kubernetes.io/name" "minato-dns")
-  "reads" (ternary (list "namespaces" "nodes") (list "namespaces") (hasKey .Values.dns.config "dns-clients"))
+  "reads" (ternary (list "namespaces" "nodes") (list "namespaces") (hasKey (.Values.dns.config | default dict) "dns-clients"))
   "localRules" (print (include "minato.corefileRules" .) "\n" (include "minato.eventRules" .))
   "args" (list "--state-dir=/var/lib/minato-agent")
   "pod" (dict "dnsPolicy" "Default") "priority" "system-cluster-critical" "spread" "DoNotSchedule"

@@ -44,7 +44,7 @@
 {{- if and $installed (not (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $installed)) -}}
   {{- $config := include "minato.agentConfig" . | fromYaml -}}
   {{- range $key, $_ := omit (include "minato.installedConfig" . | fromYaml) "components" -}}
-    {{- if not (hasKey (ternary $config $.Values.agent.config (eq $key "api-server")) $key) -}}
+    {{- if not (hasKey (ternary $config ($.Values.agent.config | default dict) (eq $key "api-server")) $key) -}}
       {{- fail (printf "the ConfigMap %s/minato-agent has the setting %s, which would be lost; copy it to the value agent.config" $namespace $key) -}}
     {{- end -}}
   {{- end -}}

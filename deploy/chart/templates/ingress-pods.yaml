@@ -1,7 +1,22 @@
 {{- if .Values.ingress.enabled -}}
+{{- $nodePorts := dict }}
 {{- range $class, $own := .Values.ingress.classes }}
 {{- if kindIs "invalid" $own }}{{ continue }}{{ end }}
 {{- $values := mergeOverwrite (deepCopy $.Values.ingress) $own }}
+{{- /* An empty map clears the shared one, and parts of two strategies would not fit together. */}}
+{{- range $pair := list (list $values $own) (list $values.service ($own.service | default dict)) }}
+  {{- range $key, $value := last $pair }}
+    {{- if and (kindIs "map" $value) (ne $key "service") (or (empty $value) (eq $key "updateStrategy")) }}
+      {{- $_ := set (first $pair) $key $value }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- range $values.service.nodePorts }}
+  {{- with get $nodePorts (toString .) }}
+    {{- fail (printf "the classes %s and %s have the same node port; set service.nodePorts for each class" . $class) }}
+  {{- end }}
+  {{- $_ := set $nodePorts (toString .) $class }}
+{{- end }}
 {{- $name := ternary "minato-ingress" (print "minato-ingress-" $class) (eq $class "minato") }}
 {{- $selector := dict "app.kubernetes.io/name" "minato-ingress" "minato.io/class" $class }}
 {{- $args := list (print "--ingress-class=" $class) (printf "--ingress-service=%s/%s" $.Release.Namespace $name) }}

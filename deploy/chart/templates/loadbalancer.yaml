@@ -20,7 +20,8 @@ rules:
   verbs: [watch]
 {{- if include "minato.poolsKnown" . }}
 {{- $namespace := lookup "v1" "Namespace" "" $pools }}
-{{- if and .Values.agent.createPoolNamespace (not .Values.agent.poolNamespaceExists) (ne $pools .Release.Namespace)
+{{- if and .Values.agent.createPoolNamespace (not .Values.agent.poolNamespaceExists)
+      (not (has $pools (list .Release.Namespace "kube-system")))
       (or (not $namespace) (eq .Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $namespace))) }}
 ---
 apiVersion: v1

@@ -207,9 +207,11 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 	if err == nil {
 		m.say("%s: done; %s serves", part, p.to.name)
 		if m.Direction == Switch && !e.FromServed { // there was nothing to go back to, so begin may have left it
-			err = m.guard(ctx, part)
+			if err := m.guard(ctx, part); err != nil {
+				return err
+			}
 		}
-		return errors.Join(err, m.end(ctx, part, m.Direction == Revert))
+		return m.end(ctx, part, m.Direction == Revert)
 	}
 	if ctx.Err() != nil {
 		m.say("%s: the move is unfinished; continue it with %s", part, again)
