@@ -38,7 +38,8 @@ func TestAlerts(t *testing.T) {
 	pool := "kubectl apply -f " + c.edit(t, readFile(t, "testdata/pool.yaml"), "ADDRESS", c.address)
 	const own, pools = "kubectl -n minato-system ", "kubectl -n metallb-system "
 	const dns = `kubectl -n kube-system patch service kube-dns -p '{"spec":{"selector":{"typo":%s}}}'`
-	const corefile = `kubectl -n kube-system patch configmap coredns -p '{"data":{"Corefile":".:53 {\nkubernetes cluster.local%s"}}'`
+	const corefile = `kubectl -n kube-system patch configmap coredns ` +
+		`-p '{"data":{"Corefile":".:53 {\nkubernetes cluster.local%s"}}'`
 	const secure = "kubectl label namespace minato-system pod-security.kubernetes.io/enforce"
 	const restart = own + "rollout restart daemonset minato-agent"
 	bgp := c.write(t, "bgp.yaml", fmt.Sprintf(`{apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {name: router},

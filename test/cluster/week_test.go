@@ -95,6 +95,11 @@ func (c operated) tools() map[string]tool {
 					c.today("--set=agent.poolNamespaceExists=true")...)...)
 				c.Outside.Run(t, c.kubectl("apply", "--filename="+c.write(t, "namespace.yaml",
 					"{apiVersion: v1, kind: Namespace, metadata: {name: metallb-system}}"))...)
+				if verb == "replace" { // it can lose the race with a leader that renews its Lease
+					text = strings.Join(slices.DeleteFunc(strings.Split(text, "\n---\n"), func(document string) bool {
+						return strings.Contains(document, "\nkind: Lease")
+					}), "\n---\n")
+				}
 				c.Kubectl(t, verb, "--filename="+c.write(t, "rendered.yaml", text))
 			}
 		}
