@@ -165,8 +165,11 @@ func TestADNSContainerThatRestartsWithoutTheAPIAnswersAsBefore(t *testing.T) {
 	_ = first.cmd.Process.Kill()
 	a.forbid("services")
 	second := w.startPod(3, a, "--workload=dns", "--state-dir="+state)
-	eventuallyAnswers(t, &load.Questions{From: load.Source{NS: w.node, DNS: second.addr + ":53"},
-		Names: map[string]string{webName: netip.MustParseAddrPort(vip).Addr().String(), "nas.example.": "192.0.2.7"}})
+	q := &load.Questions{From: load.Source{NS: w.node, DNS: second.addr + ":53"},
+		Names: map[string]string{webName: netip.MustParseAddrPort(vip).Addr().String(), "nas.example.": "192.0.2.7"}}
+	for name := range q.Names {
+		await(t, func() error { return q.Ask(name) })
+	}
 	second.awaitStatus("10256/readyz", http.StatusServiceUnavailable) // so a pod that alone lacks the API gets no queries
 }
 
