@@ -58,9 +58,12 @@ func (u unserved) ofService(s *model.Service) bool {
 		}
 		advisePort(u.r, s, a.Port())
 	case slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
-		return f.Kind == model.LoadBalancer && !f.Machine && !f.Foreign && f.Addr.Addr() == a.Addr()
+		return f.Kind == model.LoadBalancer && !f.Machine && f.Addr.Addr() == a.Addr()
 	}):
 		u.r.Drop("Service %s has no port %d/%s at its load balancer address", s.Name, a.Port(), u.r.Protocol)
+		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Foreign && f.Addr.Addr() == a.Addr() }) {
+			u.r.Notef("the address is in no pool of minato, so another program may answer at its other ports")
+		}
 		advisePort(u.r, s, a.Port())
 	default:
 		return false
