@@ -77,10 +77,7 @@ func routing(a *announce.Announcement) *Routing {
 // whyNone gives the reasons of the first nodes that do not announce an address.
 func whyNone(left []announce.LeftOut) string {
 	const named = 3
-	var reasons []string
-	for _, l := range left[:min(len(left), named)] {
-		reasons = append(reasons, l.String())
-	}
+	reasons := model.Strings(left[:min(len(left), named)])
 	if len(left) > named {
 		reasons = append(reasons, fmt.Sprintf("`minato show announcements` has %d more", len(left)-named))
 	}

@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/jsonmergepatch"
-	"k8s.io/kubectl/pkg/util/podutils"
 
+	"minato/internal/migrate/survey"
 	"minato/internal/sys/wake"
 )
 
@@ -149,7 +149,7 @@ func allGone(pods []corev1.Pod, err error) error {
 	return err
 }
 
-func podReady(p corev1.Pod) bool { return p.DeletionTimestamp == nil && podutils.IsPodReady(&p) }
+func podReady(p corev1.Pod) bool { return survey.PodReady(&p) }
 
 // notReady says what a pod waits for.
 func notReady(p *corev1.Pod) error {

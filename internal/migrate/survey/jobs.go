@@ -72,7 +72,8 @@ func checkJobs(c *checker) {
 	}
 }
 
-func podReady(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && podutils.IsPodReady(p) }
+// PodReady reports whether a pod is ready, and not being deleted.
+func PodReady(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && podutils.IsPodReady(p) }
 
 func hasReadyPod(d *appsv1.Deployment) bool {
 	return d.Status.ReadyReplicas+d.Status.AvailableReplicas > 0
@@ -89,12 +90,12 @@ func judgeProxy(c *Cluster, j *report.Job) {
 	}
 	everywhere := len(j.ServedBy) > 0
 	kubeProxy, agent := map[string]bool{}, map[string]bool{} // by node
-	for _, p := range where(c.SystemPods, podReady) {
+	for _, p := range where(c.SystemPods, PodReady) {
 		kubeProxy[p.Spec.NodeName] = kubeProxy[p.Spec.NodeName] || containerOf(&p.Spec, "kube-proxy") != nil
 	}
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsProxy(d) })
 	for _, p := range c.MinatoPods.podsOf(AgentName) {
-		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || len(agents) > 0 && podReady(p)
+		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || len(agents) > 0 && PodReady(p)
 	}
 	sets := c.KubeProxies()
 	var bare []string

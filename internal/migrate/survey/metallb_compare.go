@@ -106,8 +106,7 @@ func compareWithMetalLB(all *checker, speaker *appsv1.DaemonSet, after *announce
 		c.compareStatuses()
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(c.findings), func(a, b [2]string) int {
-		return cmp.Compare(a[0],
-			b[0])
+		return cmp.Compare(a[0], b[0])
 	}) {
 		c.addFor(c.findings[key], Blocks, LoadBalancer, "changes", key[0], key[1])
 	}

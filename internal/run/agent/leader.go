@@ -21,7 +21,7 @@ func (a *agent) startLeader() {
 
 // candidates is the number of agents that stand for election, or 0 if this one does not. An agent that has not read the
 // cluster could do no work, and does not know how large the cluster is.
-func (a *agent) candidates() (n int) {
+func (a *agent) candidates() int {
 	s := a.builder.Current()
 	if !s.Complete || !s.StandsForElection(a.NodeName) {
 		return 0
@@ -29,6 +29,10 @@ func (a *agent) candidates() (n int) {
 	if s.AgentsKnown() {
 		return 1 // so few that their number does not matter
 	}
+	return countNodes(s)
+}
+
+func countNodes(s *model.Snapshot) (n int) {
 	for range s.Nodes() {
 		n++
 	}
@@ -37,10 +41,7 @@ func (a *agent) candidates() (n int) {
 
 // awaitTurn lets the agents reset their BGP sessions one after the other.
 func (a *agent) awaitTurn(ctx context.Context) (done func()) {
-	nodes := 0
-	for range a.builder.Current().Nodes() {
-		nodes++
-	}
+	nodes := countNodes(a.builder.Current())
 	done, err := leader.Election{Client: a.api.Client, Name: a.NodeName, Candidates: func() int { return max(nodes, 1) },
 		Lease: model.ObjectName{Namespace: a.AgentNamespace, Name: "minato-bgp"}}.AwaitTurn(ctx)
 	if err != nil && ctx.Err() == nil {

@@ -81,7 +81,7 @@ func (s *session) update(peer model.BGPPeer) {
 	s.detector.setProfile(peer.BFD)
 }
 
-// newest returns the peer as it is now, and whether that needs another session.
+// newest returns the current BGPPeer, and whether its changes need a new session.
 func (s *session) newest() (peer model.BGPPeer, outdated bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
