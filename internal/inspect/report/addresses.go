@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"minato/internal/loadbalancer/announce"
+	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
 )
 
@@ -117,7 +118,7 @@ type Pool struct {
 	IPv6    bool   `json:"ipv6,omitempty"`
 	Size    int64  `json:"size"`
 	Used    int64  `json:"used"`
-	Waiting int    `json:"waiting,omitempty"` // Services without an address that name it, or take any pool
+	Waiting int    `json:"waiting,omitempty"` // Services without an address that would get one of it
 	First   string `json:"first,omitempty"`   // of these
 }
 
@@ -149,19 +150,14 @@ func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 		for _, ipv6 := range []bool{false, true} {
 			if row := (Pool{Name: p.Name, IPv6: ipv6}); !p.Replaced && p.HasFamily(ipv6) {
 				row.Size, row.Used = p.Size(ipv6), used[row]
-				row.countWaiting(waiting, p.AutoAssign)
+				for _, svc := range waiting {
+					if ipam.Gives(&p, ipv6, svc) {
+						row.Waiting, row.First = row.Waiting+1, cmp.Or(row.First, svc.Name.String())
+					}
+				}
 				a.Pools = append(a.Pools, row)
 			}
 		}
 	}
 	return a
-}
-
-func (p *Pool) countWaiting(all []*model.Service, automatic bool) {
-	for _, svc := range all {
-		if (svc.LoadBalancer.Pool == p.Name || svc.LoadBalancer.Pool == "" && automatic) &&
-			slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == p.IPv6 }) {
-			p.Waiting, p.First = p.Waiting+1, cmp.Or(p.First, svc.Name.String())
-		}
-	}
 }

@@ -33,11 +33,7 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 			for i := range tt.nodes {
 				e.SetNode(&model.Node{Name: fmt.Sprint("n", i), Ready: true, Addrs: []netip.Addr{addr.Next()}})
 			}
-			e.SetService(&model.Service{Name: model.ServiceName{Name: "web"}, Type: model.TypeLoadBalancer,
-				LoadBalancerAddrs: []netip.Addr{addr},
-				Frontends:         []model.Frontend{{Addr: netip.AddrPortFrom(addr, 80), Kind: model.LoadBalancer}},
-				Slices: []*model.BackendSlice{{Backends: []model.Backend{
-					{Addr: netip.MustParseAddrPort("10.244.0.2:80"), Ready: true, Serving: true}}}}})
+			e.SetService(served(addr))
 			e.SetLoadBalancing(&model.LoadBalancing{Peers: tt.peers, Pools: []model.Pool{{Advertised: true,
 				Ranges: []model.AddrRange{{First: addr, Last: addr}}, Advertisements: tt.onLAN,
 				BGP: []model.BGPAdvertisement{{Length4: 32}}}}})
@@ -52,4 +48,64 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", name, got, tt.want)
 		}
 	}
+}
+
+func TestAFullPoolIsAnOutageOnlyForServicesThatItWouldServe(t *testing.T) {
+	addr := netip.MustParseAddr("192.0.2.1")
+	for name, tt := range map[string]struct {
+		pool      model.Pool
+		asks      string
+		clusterIP string
+		outage    bool
+	}{
+		"any pool":                {model.Pool{AutoAssign: true}, "", "10.96.0.2", true},
+		"this pool":               {model.Pool{}, "small", "10.96.0.2", true},
+		"a pool on request":       {model.Pool{}, "", "10.96.0.2", false},
+		"another pool":            {model.Pool{AutoAssign: true}, "other", "10.96.0.2", false},
+		"another family":          {model.Pool{AutoAssign: true}, "", "fd00:96::2", false},
+		"a pool of its namespace": {model.Pool{AutoAssign: true, Namespaces: []string{"shop"}}, "", "10.96.0.2", true},
+		"a pool of other tenants": {model.Pool{AutoAssign: true, Namespaces: []string{"blog"}}, "", "10.96.0.2", false},
+		"nobody waits":            {model.Pool{AutoAssign: true}, "", "", false},
+	} {
+		s := model.Empty().With(func(e *model.Edit) {
+			tt.pool.Name, tt.pool.Ranges = "small", []model.AddrRange{{First: addr, Last: addr}}
+			e.SetLoadBalancing(&model.LoadBalancing{Pools: []model.Pool{tt.pool}})
+			e.SetService(served(addr))
+			if tt.clusterIP != "" {
+				second := &model.Service{Name: model.ServiceName{Namespace: "shop", Name: "second"},
+					Type: model.TypeLoadBalancer, ClusterIPs: []netip.Addr{netip.MustParseAddr(tt.clusterIP)}}
+				second.LoadBalancer.Pool = tt.asks
+				e.SetService(second)
+			}
+		})
+		var o Overview
+		a := AllocationOf(s, announce.New(s))
+		if o.AddAddresses(nil, a); len(a.Pools) != 1 || a.Pools[0].Used != 1 || (o.Job(LoadBalancer) != nil) != tt.outage {
+			t.Errorf("%s: pools %+v, jobs %+v; want an outage: %t", name, a.Pools, o.Jobs, tt.outage)
+		}
+	}
+}
+
+func TestAnAddressIsNotMissedWhileAnotherLoadBalancerRuns(t *testing.T) {
+	addr := netip.MustParseAddr("192.0.2.1")
+	for _, other := range []string{"", "MetalLB"} {
+		s := model.Empty().With(func(e *model.Edit) {
+			e.SetNode(&model.Node{Name: "n0", Ready: true, Addrs: []netip.Addr{addr.Next()}})
+			e.SetService(served(addr))
+			e.SetLoadBalancing(&model.LoadBalancing{Elsewhere: other, TakenOver: []string{"n0"}, Pools: []model.Pool{{
+				Advertised: true, Ranges: []model.AddrRange{{First: addr, Last: addr}}, BGP: []model.BGPAdvertisement{{}}}}})
+		})
+		if rows := AsPlanned(announce.New(s)); len(rows) != 1 || rows[0].Unreachable() != (other == "") {
+			t.Errorf("beside %q: %+v", other, rows)
+		}
+	}
+}
+
+// served returns a Service with a load balancer address and an endpoint.
+func served(addr netip.Addr) *model.Service {
+	return &model.Service{Name: model.ServiceName{Name: "web"}, Type: model.TypeLoadBalancer,
+		LoadBalancerAddrs: []netip.Addr{addr},
+		Frontends:         []model.Frontend{{Addr: netip.AddrPortFrom(addr, 80), Kind: model.LoadBalancer}},
+		Slices: []*model.BackendSlice{{Backends: []model.Backend{
+			{Addr: netip.MustParseAddrPort("10.244.0.2:80"), Ready: true, Serving: true}}}}}
 }

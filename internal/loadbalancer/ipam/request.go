@@ -80,9 +80,15 @@ func (r *request) decision() Decision {
 func (r *request) waits(l *model.LoadBalancing) bool {
 	return slices.ContainsFunc(r.families, func(f family) bool {
 		return !f.got.IsValid() && slices.ContainsFunc(l.Pools, func(p model.Pool) bool {
-			return eligible(&p, r.svc) && p.HasFamily(f.ipv6)
+			return Gives(&p, f.ipv6, r.svc)
 		})
 	})
+}
+
+// Gives reports whether a Service may get a free address of one IP family from a pool.
+func Gives(p *model.Pool, ipv6 bool, svc *model.Service) bool {
+	return eligible(p, svc) && p.HasFamily(ipv6) &&
+		slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 }
 
 // unservable says that the Service asks for an address of an IP family that it does not have.
