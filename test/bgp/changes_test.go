@@ -99,3 +99,14 @@ func TestTheNextHopFollowsTheAddressOfTheLink(t *testing.T) {
 		}
 	})
 }
+
+func TestASessionWaitsForItsTurnUnlessThePeerHasAgreedToGracefulRestart(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.session.GracefulRestart, s.neighbor.Lines = true, []string{"graceful restart off"}
+	s.router = router.Start(t, router.BIRD, s.routerNS, s.config)
+	s.startInLine()
+	s.session.DualStack = true
+	s.apply()
+	s.awaitSession("^up=true bfd= routes=1: .*waits until other nodes have their new sessions")
+}

@@ -2,6 +2,7 @@ package installed
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,7 +17,9 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/apply/status"
 	"minato/internal/inspect/explain"
@@ -316,4 +319,20 @@ func TestPromisesOfJSON(t *testing.T) {
 	today.AddJSON("an agent's machine", reflect.TypeFor[report.Machine]())
 	today.AddJSON("an agent's kernel", reflect.TypeFor[explain.Held]())
 	promises.Keep(t, "json-installed", today)
+}
+
+func TestStatusFailsIfItCannotFindOutWhoServesUnlessThatIsForbidden(t *testing.T) {
+	for words, err := range map[string]error{
+		"problem: cannot find out who serves the jobs: too slow": errors.New("too slow"),
+		"not checked: who serves the jobs":                       apierrors.NewForbidden(corev1.Resource("services"), "", errors.New("no")),
+	} {
+		w := newWorld(t)
+		w.agent("node1", reporting(proxy, nil))
+		c := w.open("")
+		c.Survey = func(context.Context, kubernetes.Interface) (report.Overview, error) { return report.Overview{}, err }
+		s, failure := c.Status(t.Context(), "")
+		if failure != nil || s.Healthy != apierrors.IsForbidden(err) || !strings.Contains(s.text(), words) {
+			t.Errorf("after %v, the cluster is healthy: %t, %v\n%s", err, s.Healthy, failure, s.text())
+		}
+	}
 }

@@ -367,3 +367,34 @@ func TestASwitchStopsIfProbesFailBeforeIt(t *testing.T) {
 		}
 	})
 }
+
+func TestUninstallingIsRefusedExactlyWhileMinatoServes(t *testing.T) {
+	guarded := func(w *world) bool { _, bound := w.state()["Binding minato-serves-proxy"]; return bound }
+	bubble(t, "from kube-proxy", func(t *testing.T) {
+		w := newWorld(t)
+		for _, d := range []Direction{Switch, Switch, Revert} {
+			if w.run(d); guarded(w) != (d == Switch) {
+				t.Errorf("after a %s, the guard is bound: %t", d, guarded(w))
+			}
+		}
+	})
+	// No revert could remove the guard here.
+	bubble(t, "without kube-proxy", func(t *testing.T) {
+		w := newWorld(t, layouts["moved to the agents by hand"]...)
+		w.components = []survey.Component{survey.Proxy}
+		cfg, writes := w.config(Switch), 0
+		cfg.Client = w.client(func() error {
+			if writes++; writes == 2 { // after the lock and the first probes
+				w.broken = agent
+			}
+			return nil
+		})
+		if err := Run(background, cfg); err == nil || guarded(w) {
+			t.Errorf("a switch that ends with the error %v has bound the guard: %t", err, guarded(w))
+		}
+		w.set(func() { w.broken = "" })
+		if w.run(Switch); !guarded(w) {
+			t.Error("a switch that succeeds has not bound the guard")
+		}
+	})
+}

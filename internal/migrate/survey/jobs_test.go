@@ -1,12 +1,19 @@
 package survey_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
+	clienttesting "k8s.io/client-go/testing"
+
+	"minato/internal/inspect/report"
 	"minato/internal/migrate/survey"
 	"minato/internal/migrate/survey/surveytest"
+	"minato/internal/source/kube"
 )
 
 func TestWhoServesEachJob(t *testing.T) {
@@ -39,6 +46,8 @@ func TestWhoServesEachJob(t *testing.T) {
 			want: "proxy[minato-agent] dns[CoreDNS] loadbalancer[] ingress[]"},
 		"uninstalled after a switch": {replace: switched, want: "proxy[]! dns[CoreDNS] loadbalancer[] ingress[]",
 			words: "nor an agent is ready on n1"},
+		"EKS Auto Mode has a proxy outside of pods": {want: "proxy[] dns[CoreDNS] loadbalancer[] ingress[]",
+			replace: append(switched, "labels: {}", "labels: {eks.amazonaws.com/compute-type: auto}")},
 		"Pod Security refuses the agents": {more: agents("") + refused, want: healthy + " blocked",
 			words: "refuses the pods of DaemonSet kube-system/minato-agent: violates PodSecurity"},
 		"a quota refuses the proxies": {want: healthy + " blocked", words: "exceeded quota",
@@ -46,6 +55,8 @@ func TestWhoServesEachJob(t *testing.T) {
 
 		"DNS has no server": {replace: []string{"ready: true", "ready: false"}, words: "kube-dns has no ready endpoint",
 			want: "proxy[kube-proxy] dns[]! loadbalancer[] ingress[]"},
+		"Cloud DNS needs no pods": {want: "proxy[kube-proxy] dns[] loadbalancer[] ingress[]",
+			replace: []string{"ready: true", "ready: false", "kubeletVersion: v1.34.3", "kubeletVersion: v1.34.3-gke.1"}},
 		"minato answers": {replace: []string{"{a: b}", "{app.kubernetes.io/name: minato-dns}"},
 			want: "proxy[kube-proxy] dns[minato-dns] loadbalancer[] ingress[]"},
 
@@ -60,12 +71,17 @@ func TestWhoServesEachJob(t *testing.T) {
 			words: "no node announces 198.51.100.1 of shop/web: n1: the node has no BGPPeer"},
 		"no advertisement": {replace: unadvertised, more: balanced + ready(balancers), words: "no L2Advertisement",
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent]! ingress[]"},
+		"a node has the address itself": {more: balanced + ready(balancers),
+			replace: append(unadvertised, "  nodeInfo:", "  addresses: [{type: ExternalIP, address: 198.51.100.1}]\n  nodeInfo:"),
+			want:    "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
 		"Calico advertises": {replace: unadvertised,
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]",
 			more: balanced + ready(balancers) + object("crd.projectcalico.org/v1", "BGPConfiguration", "", "default",
 				"spec: {serviceLoadBalancerIPs: [{cidr: 198.51.100.0/24}]}")},
 		"an application without endpoints": {replace: []string{"nodeName: n1}", "conditions: {ready: false}}"},
 			more: balanced + ready(balancers), want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
+		"a pool of one address": {replace: []string{"100.0/24", "100.1/32"}, more: balanced + ready(balancers),
+			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
 		"a full pool": {replace: []string{"100.0/24", "100.1/32"}, words: "pool routed is full",
 			more: balanced + ready(balancers) + object("v1", "Service", "shop", "new",
 				"spec: {type: LoadBalancer, clusterIP: 10.96.0.81}"),
@@ -108,6 +124,19 @@ func TestTheCheckNamesTheValuesThatAreNeeded(t *testing.T) {
 	} {
 		if got := fmt.Sprint(check(t, manifests).Findings); !strings.Contains(got, want) {
 			t.Errorf("no finding says %q: %s", want, got)
+		}
+	}
+}
+
+func TestAnAccountThatReadsTooLittleReportsNoOutage(t *testing.T) {
+	for _, restricted := range []bool{false, true} {
+		api, custom := surveytest.Fake(t, strings.Replace(kubeadmCluster(t), "ready: true", "ready: false", 1))
+		api.PrependReactor("list", "ingresses", func(a clienttesting.Action) (bool, runtime.Object, error) {
+			return restricted, nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", errors.New("no right"))
+		})
+		o, err := survey.Overview(t.Context(), kube.WithCustom(api, custom))
+		if outages := o.Job(report.DNS).Outages; apierrors.IsForbidden(err) != restricted || len(outages) > 0 == restricted {
+			t.Errorf("restricted: %t; got the outages %v, and the error %v", restricted, outages, err)
 		}
 	}
 }

@@ -74,6 +74,8 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 		"MetalLB's status agrees": {more: status("ServiceBGPStatus", "node: n1, peers: [router]"), want: ecmp},
 		"its status has another peer": {more: status("ServiceBGPStatus", "node: n1, peers: [router, spare]"), want: changes,
 			words: "shop/web from n1 to spare"},
+		"its status has a peer of the other family": {replace: release("v0.15.2", "frr", ipv6...), want: ecmp,
+			more: status("ServiceBGPStatus", "node: n1, peers: [router]")},
 		"its status has layer 2": {more: status("ServiceL2Status", "node: n1"), want: changes},
 
 		"a password": {replace: []string{peer, peer + ", passwordSecret: {name: md5}"}, want: ecmp},

@@ -264,7 +264,8 @@ func TestOnlyCandidatesAskTheAPI(t *testing.T) {
 func TestProcessesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api := new(leaseAPI)
-		client, err := kubernetes.NewForConfig(&rest.Config{Host: "http://api", Transport: &link{api: api}, QPS: -1,
+		way := &link{api: api}
+		client, err := kubernetes.NewForConfig(&rest.Config{Host: "http://api", Transport: way, QPS: -1,
 			ContentConfig: rest.ContentConfig{ContentType: "application/json"}})
 		if err != nil {
 			t.Fatal(err)
@@ -275,6 +276,8 @@ func TestProcessesTakeTurns(t *testing.T) {
 		}
 		api.lease = new(coordinationv1.Lease)
 		api.lease.Namespace, api.lease.Name = "a", "b"
+		way.cut.Store(true) // an API that is down gives nobody a turn
+		time.AfterFunc(time.Minute, func() { way.cut.Store(false) })
 		var working atomic.Int32
 		var all sync.WaitGroup
 		for range 3 {
