@@ -33,6 +33,12 @@ var (
 	DNSService = ServiceName{Namespace: "kube-system", Name: "kube-dns"}
 )
 
+// The label by which DNSService selects its pods, whichever program they run.
+const (
+	DNSLabel, DNSValue = "k8s-app", "kube-dns"
+	DNSSelector        = DNSLabel + "=" + DNSValue
+)
+
 func (n ObjectName) String() string { return n.Namespace + "/" + n.Name }
 
 // ParseObjectName reads NAMESPACE/NAME. An empty text stands for no object.

@@ -18,7 +18,7 @@ import (
 // After an error the pod must not become ready: a rollout would replace the pods that answer by pods that do not.
 func (a API) ClaimQueries(ctx context.Context, pod string) error {
 	api := a.Client.CoreV1().Pods(model.DNSService.Namespace)
-	list, err := api.List(ctx, metav1.ListOptions{LabelSelector: "k8s-app=kube-dns"})
+	list, err := api.List(ctx, metav1.ListOptions{LabelSelector: model.DNSSelector})
 	if err != nil {
 		return fmt.Errorf("look for other DNS servers: %w", err)
 	}
@@ -31,15 +31,15 @@ func (a API) ClaimQueries(ctx context.Context, pod string) error {
 	}) {
 		return nil
 	}
-	_, err = api.Patch(ctx, pod, types.MergePatchType, []byte(`{"metadata":{"labels":{"k8s-app":"kube-dns"}}}`),
-		metav1.PatchOptions{})
+	patch := fmt.Appendf(nil, `{"metadata":{"labels":{%q:%q}}}`, model.DNSLabel, model.DNSValue)
+	_, err = api.Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {
 	case err == nil:
 		a.Log.Info("no other program serves the cluster's DNS, so this pod takes its queries")
 	case switched:
-		return fmt.Errorf("take the label k8s-app=kube-dns, which the older pods have (or set dns.serve=true): %w", err)
+		return fmt.Errorf("take the label %s, which the older pods have (or set dns.serve=true): %w", model.DNSSelector, err)
 	default:
-		a.Log.Warn("no pod has the label k8s-app=kube-dns, and this one cannot take it", "error", err)
+		a.Log.Warn("no pod has the label "+model.DNSSelector+", and this one cannot take it", "error", err)
 	}
 	return nil
 }

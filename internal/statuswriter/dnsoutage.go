@@ -12,11 +12,8 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// Labels as they are in model.Service.Selector.
-const (
-	agentLabel   = "app.kubernetes.io/name=minato-agent"
-	coreDNSLabel = "k8s-app=kube-dns"
-)
+// agentLabel is written as in model.Service.Selector.
+const agentLabel = "app.kubernetes.io/name=minato-agent"
 
 func selects(svc *model.Service, label string) bool {
 	return svc != nil && slices.Contains(strings.Split(svc.Selector, ","), label)
@@ -64,13 +61,13 @@ func (w DNSOutageWriter) outage(svc *model.Service) string {
 	}
 	advice := fmt.Sprintf("give it the selector %s and the targetPort %d, or move to the pods minato-dns, which need "+
 		"no change of any Service", agentLabel, w.Port)
-	if selects(svc, coreDNSLabel) && !svc.HasReadyBackend() {
+	if selects(svc, model.DNSSelector) && !svc.HasReadyBackend() {
 		cause := "NodeLocal DNSCache forwards to such a Service"
 		if svc.Name == model.DNSService {
 			cause = "`kubeadm upgrade` restores this selector"
 		}
 		return fmt.Sprintf("DNS queries to this Service fail, because no ready pod has the label %s (%s); %s",
-			coreDNSLabel, cause, advice)
+			model.DNSSelector, cause, advice)
 	}
 	for b := range svc.AllBackends() {
 		port := slices.IndexFunc(svc.Ports, func(p model.Port) bool { return p.Name == b.PortName && isDNS(p) })

@@ -15,6 +15,7 @@ import (
 	"k8s.io/kubernetes/pkg/controlplane/reconcilers"
 	"k8s.io/kubernetes/pkg/registry/core/service/ipallocator"
 
+	"minato/internal/model"
 	"minato/internal/sys/wake"
 )
 
@@ -116,7 +117,7 @@ func dnsService(cfg Config) *corev1.Service {
 	}
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: "kube-dns", Namespace: metav1.NamespaceSystem,
-			Labels: map[string]string{"k8s-app": "kube-dns", "kubernetes.io/name": "CoreDNS"}},
+			Labels: map[string]string{model.DNSLabel: model.DNSValue, "kubernetes.io/name": "CoreDNS"}},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: addrs[0], ClusterIPs: addrs, IPFamilyPolicy: &policy,
 			Ports: []corev1.ServicePort{

@@ -27,6 +27,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"minato/internal/inspect/report"
+	"minato/internal/model"
 	"minato/internal/source/kube"
 )
 
@@ -194,7 +195,7 @@ func convert(o *corev1.Pod) (Pod, bool) {
 	p := Pod{Namespace: o.Namespace, Name: o.Name, Node: o.Spec.NodeName, Workload: workload,
 		Class: o.Labels["minato.io/class"], Image: o.Spec.Containers[i].Image, Terminating: o.DeletionTimestamp != nil,
 		NotRunning: string(corev1.PodPending), created: o.CreationTimestamp.Time, hostNetwork: o.Spec.HostNetwork,
-		servesDNS: o.Labels["k8s-app"] == "kube-dns"}
+		servesDNS: o.Labels[model.DNSLabel] == model.DNSValue}
 	for _, c := range o.Status.Conditions {
 		p.Ready = p.Ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {

@@ -9,27 +9,30 @@ import (
 	"minato/internal/migrate/survey"
 )
 
-func (m *mover) kubeadmConfig() (kubeadm.Config, bool) {
-	config, err := kubeadm.Parse(m.cluster.ConfigMaps.Data(survey.System, kubeadm.ConfigMap)[kubeadm.Key])
+// addons are kube-proxy and CoreDNS as kubeadm's configuration knows them.
+type addons struct{ *env }
+
+func (a addons) kubeadmConfig() (kubeadm.Config, bool) {
+	config, err := kubeadm.Parse(a.cluster.ConfigMaps.Data(survey.System, kubeadm.ConfigMap)[kubeadm.Key])
 	return config, err == nil && config.CanDisable()
 }
 
-func (m *mover) addonDisabled(component survey.Component) bool {
-	config, _ := m.kubeadmConfig()
+func (a addons) disabled(component survey.Component) bool {
+	config, _ := a.kubeadmConfig()
 	return config.Disabled(string(component))
 }
 
-// disableAddon tells `kubeadm upgrade` whether to leave kube-proxy or CoreDNS alone. If nobody has changed the text in
+// disable tells `kubeadm upgrade` whether to leave kube-proxy or CoreDNS alone. If nobody has changed the text in
 // between, enabling restores it exactly. An add-on that somebody else has disabled stays so: Kubespray, for example,
 // installs a CoreDNS of its own.
-func (m *mover) disableAddon(ctx context.Context, component survey.Component, disabled bool) error {
-	if _, possible := m.kubeadmConfig(); !possible || component == survey.Ingress {
+func (a addons) disable(ctx context.Context, component survey.Component, disabled bool) error {
+	if _, possible := a.kubeadmConfig(); !possible || component == survey.Ingress {
 		return nil
 	}
 	addon := string(component)
 	saved := beforeAnnotation + "-" + addon
-	api := m.Client.CoreV1().ConfigMaps(survey.System)
-	_, err := edit(ctx, m, api, kubeadm.ConfigMap, func(o *corev1.ConfigMap) error {
+	api := a.Client.CoreV1().ConfigMaps(survey.System)
+	_, err := edit(ctx, a.env, api, kubeadm.ConfigMap, func(o *corev1.ConfigMap) error {
 		text := o.Data[kubeadm.Key]
 		original, ours := o.Annotations[saved]
 		if !disabled {
@@ -38,19 +41,19 @@ func (m *mover) disableAddon(ctx context.Context, component survey.Component, di
 		edited, err := kubeadm.SetDisabled(text, addon, disabled)
 		switch again, _ := kubeadm.SetDisabled(original, addon, true); {
 		case err != nil: // the cluster works without the edit
-			m.say("warning: %v", err)
+			a.say("warning: %v", err)
 			return nil
 		case edited == text:
 			return nil
 		case disabled:
 			annotate(o, saved, text)
 		case !ours:
-			m.say("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it", component, kubeadm.ConfigMap)
+			a.say("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it", component, kubeadm.ConfigMap)
 			return nil
 		case again == text:
 			edited = original
 		}
-		m.say("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMap)
+		a.say("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMap)
 		o.Data[kubeadm.Key] = edited
 		return nil
 	})

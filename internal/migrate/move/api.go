@@ -30,11 +30,11 @@ type finalError struct{ error }
 func (e finalError) Unwrap() error { return e.error }
 
 // retry repeats a step until it succeeds, or for Timeout. It serves for waiting too: the error says what is missing.
-func (m *mover) retry(ctx context.Context, action string, step func() error) error {
-	return retryFor(ctx, m, m.Timeout, action, step)
+func (e *env) retry(ctx context.Context, action string, step func() error) error {
+	return retryFor(ctx, e, e.Timeout, action, step)
 }
 
-func retryFor(ctx context.Context, m *mover, timeout time.Duration, action string, step func() error) error {
+func retryFor(ctx context.Context, e *env, timeout time.Duration, action string, step func() error) error {
 	start := time.Now()
 	for said := start; ; {
 		err := step()
@@ -47,7 +47,7 @@ func retryFor(ctx context.Context, m *mover, timeout time.Duration, action strin
 		case time.Since(start) >= timeout:
 			return fmt.Errorf("%s: after %s, %w", action, timeout, err)
 		case time.Since(said) >= sayEvery:
-			m.say("  %s: %v", action, err)
+			e.say("  %s: %v", action, err)
 			said = time.Now()
 		}
 		if err := wake.Sleep(ctx, pollEvery); err != nil {
@@ -57,8 +57,8 @@ func retryFor(ctx context.Context, m *mover, timeout time.Duration, action strin
 }
 
 // fetch is retry for a step that has a result.
-func fetch[T any](ctx context.Context, m *mover, action string, step func() (T, error)) (result T, err error) {
-	err = m.retry(ctx, action, func() (err error) {
+func fetch[T any](ctx context.Context, e *env, action string, step func() (T, error)) (result T, err error) {
+	err = e.retry(ctx, action, func() (err error) {
 		result, err = step()
 		return err
 	})
@@ -73,10 +73,10 @@ type editable[T metav1.Object] interface {
 
 // edit changes an object, and returns it. It sends a patch, because an update would drop the fields of newer versions
 // of Kubernetes, and nothing if the object is already right.
-func edit[T metav1.Object](ctx context.Context, m *mover, api editable[T], name string,
+func edit[T metav1.Object](ctx context.Context, e *env, api editable[T], name string,
 	change func(T) error) (T, error) {
 	var o T
-	err := m.retry(ctx, "change "+name, func() (err error) {
+	err := e.retry(ctx, "change "+name, func() (err error) {
 		if o, err = api.Get(ctx, name, metav1.GetOptions{}); err != nil {
 			return err
 		}
@@ -102,8 +102,8 @@ func edit[T metav1.Object](ctx context.Context, m *mover, api editable[T], name 
 }
 
 // amend is edit for a change that cannot fail.
-func amend[T metav1.Object](ctx context.Context, m *mover, api editable[T], name string, change func(T)) error {
-	_, err := edit(ctx, m, api, name, func(o T) error { change(o); return nil })
+func amend[T metav1.Object](ctx context.Context, e *env, api editable[T], name string, change func(T)) error {
+	_, err := edit(ctx, e, api, name, func(o T) error { change(o); return nil })
 	return err
 }
 
@@ -111,13 +111,13 @@ func amend[T metav1.Object](ctx context.Context, m *mover, api editable[T], name
 const ownName = "minato-migrate"
 
 // pods lists the pods with a selector, on one node or on all, except those that have ended.
-func (m *mover) pods(ctx context.Context, namespace string, of *metav1.LabelSelector,
+func (e *env) pods(ctx context.Context, namespace string, of *metav1.LabelSelector,
 	node string) ([]corev1.Pod, error) {
 	options := metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(of)}
 	if node != "" {
 		options.FieldSelector = "spec.nodeName=" + node
 	}
-	list, err := m.Client.CoreV1().Pods(namespace).List(ctx, options)
+	list, err := e.Client.CoreV1().Pods(namespace).List(ctx, options)
 	if err != nil {
 		return nil, err
 	}
@@ -127,11 +127,11 @@ func (m *mover) pods(ctx context.Context, namespace string, of *metav1.LabelSele
 }
 
 // deletePod lets a pod end in its grace period.
-func (m *mover) deletePod(ctx context.Context, p *corev1.Pod) error {
+func (e *env) deletePod(ctx context.Context, p *corev1.Pod) error {
 	if p.DeletionTimestamp != nil {
 		return nil
 	}
-	return absentIsFine(m.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, metav1.DeleteOptions{}))
+	return absentIsFine(e.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, metav1.DeleteOptions{}))
 }
 
 func absentIsFine(err error) error {

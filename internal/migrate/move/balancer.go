@@ -47,8 +47,8 @@ func planBalancer(m *mover) (plan, error) {
 }
 
 // agentsWork reports whether the agents can have sessions.
-func (m *mover) agentsWork() bool {
-	return m.cluster.AgentsBalance() && !m.cluster.Down(survey.AgentName)
+func (b *balancer) agentsWork() bool {
+	return b.cluster.AgentsBalance() && !b.cluster.Down(survey.AgentName)
 }
 
 func (b *balancer) run(ctx context.Context, e *entry) error {
@@ -171,7 +171,7 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 		err = b.give(ctx, e, nodes, back)
 	}
 	e.Down = nil // the next run looks again
-	if err := errors.Join(err, b.save(ctx, whole, e)); err != nil {
+	if err := errors.Join(err, b.journal.save(ctx, whole, e)); err != nil {
 		return fmt.Errorf("%w\nthe step could not be undone either: %w\n%s", cause, err, advice)
 	}
 	all, err := b.nodes(ctx)
@@ -189,5 +189,5 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 			survey.Some(moved), advice)
 	}
 	return errors.Join(fmt.Errorf("the move was undone: %w\n%s", cause, advice), b.finish(ctx, back),
-		b.end(ctx, whole, back == Revert))
+		b.journal.end(ctx, whole, back == Revert))
 }

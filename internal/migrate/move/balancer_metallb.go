@@ -43,7 +43,7 @@ func (b *balancer) share(ctx context.Context) error {
 // startController restores the conversion first: the controller writes its certificate there before it is ready.
 func (b *balancer) startController(ctx context.Context) error {
 	b.say("loadbalancer: running MetalLB's controller")
-	if err := b.editDefinition(ctx, survey.PeersResource, convertByWebhook); err != nil {
+	if err := (webhooks{b.env}).editDefinition(ctx, survey.PeersResource, convertByWebhook); err != nil {
 		return err
 	}
 	workloads := deployments{b.mover}
@@ -58,7 +58,7 @@ func (b *balancer) startController(ctx context.Context) error {
 			return err
 		}
 	}
-	return b.editWebhooks(ctx, b.selectsController, enforce)
+	return webhooks{b.env}.editAdmission(ctx, b.selectsController, enforce)
 }
 
 func (b *balancer) selectsController(s *corev1.Service) bool {
@@ -71,10 +71,10 @@ func (b *balancer) selectsController(s *corev1.Service) bool {
 // stop leaves the cluster to minato. The labels go last: while any pod of MetalLB runs, they keep the sessions open.
 func (b *balancer) stop(ctx context.Context) error {
 	b.say("loadbalancer: stopping MetalLB's controller")
-	if err := b.editWebhooks(ctx, b.selectsController, tolerate); err != nil {
+	if err := (webhooks{b.env}).editAdmission(ctx, b.selectsController, tolerate); err != nil {
 		return err
 	}
-	if err := b.editDefinition(ctx, survey.PeersResource, convertPlainly); err != nil {
+	if err := (webhooks{b.env}).editDefinition(ctx, survey.PeersResource, convertPlainly); err != nil {
 		return err
 	}
 	for _, d := range b.controllers {
@@ -161,7 +161,7 @@ func (b *balancer) markCurrent(ctx context.Context, d *appsv1.DaemonSet) error {
 		pods, err := b.pods(ctx, d.Namespace, d.Spec.Selector, "")
 		for _, p := range pods {
 			if p.Labels[key] == old && err == nil {
-				err = amend(ctx, b.mover, b.Client.CoreV1().Pods(p.Namespace), p.Name,
+				err = amend(ctx, b.env, b.Client.CoreV1().Pods(p.Namespace), p.Name,
 					func(p *corev1.Pod) { p.Labels[key] = current })
 			}
 		}

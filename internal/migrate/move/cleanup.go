@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -32,11 +33,18 @@ func cannotPull(c corev1.ContainerStatus) bool {
 		[]string{"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}, c.State.Waiting.Reason)
 }
 
-// cleanupPod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
+// cleaner runs the pods that remove a proxy's rules from nodes, or wait for them.
+type cleaner struct {
+	*env
+	mu   sync.Mutex
+	left []string // the nodes on which a revert could not remove the agents' rules
+}
+
+// pod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
 // account of the agents, because the cluster admits such pods there.
-func (m *mover) cleanupPod(node, flag string) *corev1.Pod {
+func (c *cleaner) pod(node, flag string) *corev1.Pod {
 	namespace, like := survey.System, &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
-	if agents := m.cluster.Agents(); len(agents) > 0 {
+	if agents := c.cluster.Agents(); len(agents) > 0 {
 		namespace, like = agents[0].Namespace, &agents[0].Spec.Template.Spec
 	}
 	return &corev1.Pod{
@@ -55,7 +63,7 @@ func (m *mover) cleanupPod(node, flag string) *corev1.Pod {
 			}}},
 			Containers: []corev1.Container{{
 				VolumeMounts: []corev1.VolumeMount{{Name: "lock", MountPath: xtablesLock}},
-				Name:         "cleanup", Image: m.image(), Command: []string{agentProgram, flag},
+				Name:         "cleanup", Image: c.image(), Command: []string{agentProgram, flag},
 				ImagePullPolicy:          cmp.Or(like.Containers[0].ImagePullPolicy, corev1.PullIfNotPresent),
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 				SecurityContext: &corev1.SecurityContext{
@@ -72,12 +80,12 @@ func (m *mover) cleanupPod(node, flag string) *corev1.Pod {
 }
 
 // runOn runs minato-agent with a flag on a node, and waits until it has succeeded.
-func (m *mover) runOn(ctx context.Context, node, flag string) error {
-	pod := m.cleanupPod(node, flag)
-	api := m.Client.CoreV1().Pods(pod.Namespace)
+func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
+	pod := c.pod(node, flag)
+	api := c.Client.CoreV1().Pods(pod.Namespace)
 	action := "run minato-agent " + flag + " on " + node
-	defer func() { _ = m.deletePod(context.WithoutCancel(ctx), pod) }() // or the next run deletes it
-	return m.retry(ctx, action, func() error {
+	defer func() { _ = c.deletePod(context.WithoutCancel(ctx), pod) }() // or the next run deletes it
+	return c.retry(ctx, action, func() error {
 		now, err := api.Get(ctx, pod.Name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			now, err = api.Create(ctx, pod, metav1.CreateOptions{})
@@ -85,8 +93,8 @@ func (m *mover) runOn(ctx context.Context, node, flag string) error {
 		switch {
 		case err != nil || now.Status.Phase == corev1.PodSucceeded:
 			return err
-		case m.Direction == Revert && slices.ContainsFunc(now.Status.ContainerStatuses, cannotPull):
-			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !m.cluster.MinatoPods.AgentRuns(node) {
+		case c.Direction == Revert && slices.ContainsFunc(now.Status.ContainerStatuses, cannotPull):
+			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !c.cluster.MinatoPods.AgentRuns(node) {
 				return finalError{err} // the revert goes on without this pod
 			}
 			return err
@@ -94,8 +102,8 @@ func (m *mover) runOn(ctx context.Context, node, flag string) error {
 			return notReady(now)
 		}
 		reason := now.Status.Message
-		for _, c := range now.Status.ContainerStatuses {
-			if t := c.State.Terminated; t != nil {
+		for _, status := range now.Status.ContainerStatuses {
+			if t := status.State.Terminated; t != nil {
 				if t.ExitCode == exitUsage {
 					return finalError{errOldImage}
 				}
@@ -106,25 +114,25 @@ func (m *mover) runOn(ctx context.Context, node, flag string) error {
 	})
 }
 
-// skipCleanup records a node on which the agents' rules cannot be removed, unless it has none.
-func (m *mover) skipCleanup(node string, cause error) {
-	if m.cluster.AgentNeverStarted(node) {
-		m.say("proxy: the agent on %s has never started, so it has left no rules", node)
+// skip records a node on which the agents' rules cannot be removed, unless it has none.
+func (c *cleaner) skip(node string, cause error) {
+	if c.cluster.AgentNeverStarted(node) {
+		c.say("proxy: the agent on %s has never started, so it has left no rules", node)
 		return
 	}
-	m.say("warning: %v", cause)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.uncleaned = append(m.uncleaned, node)
+	c.say("warning: %v", cause)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.left = append(c.left, node)
 }
 
-// sweepCleanups deletes the pods that a killed run has left. One that starts late would remove rules that are in use.
-func (m *mover) sweepCleanups(ctx context.Context) error {
-	api := m.Client.CoreV1().Pods(m.cleanupPod("", "").Namespace)
-	return m.retry(ctx, "delete the pods of an earlier run", func() error {
+// sweep deletes the pods that a killed run has left. One that starts late would remove rules that are in use.
+func (c *cleaner) sweep(ctx context.Context) error {
+	api := c.Client.CoreV1().Pods(c.pod("", "").Namespace)
+	return c.retry(ctx, "delete the pods of an earlier run", func() error {
 		list, err := api.List(ctx, metav1.ListOptions{LabelSelector: survey.NameLabel + "=" + ownName})
 		for i := 0; err == nil && i < len(list.Items); i++ {
-			err = m.deletePod(ctx, &list.Items[i])
+			err = c.deletePod(ctx, &list.Items[i])
 		}
 		return err
 	})

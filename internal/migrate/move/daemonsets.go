@@ -127,7 +127,7 @@ func overrideComponents(c *corev1.Container, jobs []survey.Component) {
 func (p *daemons) editSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
 	for i, d := range p.sets {
 		api := p.Client.AppsV1().DaemonSets(d.Namespace)
-		changed, err := edit(ctx, p.mover, api, d.Name, change)
+		changed, err := edit(ctx, p.env, api, d.Name, change)
 		if err != nil {
 			return err
 		}
@@ -207,7 +207,7 @@ func (p *proxy) evict(ctx context.Context, node string) error {
 
 // keepOff sets or removes the label that keeps the program off a node.
 func (p *daemons) keepOff(ctx context.Context, node string, off bool) error {
-	return amend(ctx, p.mover, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
+	return amend(ctx, p.env, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
 		if delete(n.Labels, p.label); off {
 			metav1.SetMetaDataLabel(&n.ObjectMeta, p.label, p.off)
 		}
@@ -225,7 +225,7 @@ func (p *daemons) unlabelNodes(ctx context.Context) error {
 }
 
 func (p *daemons) nodes(ctx context.Context) ([]corev1.Node, error) {
-	list, err := fetch(ctx, p.mover, "list the Nodes", func() (*corev1.NodeList, error) {
+	list, err := fetch(ctx, p.env, "list the Nodes", func() (*corev1.NodeList, error) {
 		return p.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	})
 	if err != nil {

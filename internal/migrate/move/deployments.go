@@ -38,7 +38,7 @@ func (d deployments) podsOf(ctx context.Context, o *appsv1.Deployment) ([]corev1
 
 func (d deployments) editDeployment(ctx context.Context, o *appsv1.Deployment,
 	change func(*appsv1.Deployment) error) error {
-	_, err := edit(ctx, d.mover, d.Client.AppsV1().Deployments(o.Namespace), o.Name, change)
+	_, err := edit(ctx, d.env, d.Client.AppsV1().Deployments(o.Namespace), o.Name, change)
 	return err
 }
 
@@ -66,7 +66,7 @@ func (d deployments) current(ctx context.Context, o *appsv1.Deployment) (*appsv1
 // awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
 // gets queries.
 func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*corev1.Pod, error) {
-	return fetch(ctx, d.mover, "wait for "+cmp.Or(o.Kind, "Deployment")+" "+o.Name, func() (*corev1.Pod, error) {
+	return fetch(ctx, d.env, "wait for "+cmp.Or(o.Kind, "Deployment")+" "+o.Name, func() (*corev1.Pod, error) {
 		now, err := d.current(ctx, o)
 		if err != nil {
 			return nil, err

@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/migrate/survey"
+	"minato/internal/model"
 	"minato/internal/sys/wake"
 )
 
@@ -53,7 +54,7 @@ func (m *mover) planDNS() (plan, error) {
 	return p, nil
 }
 
-func labelled(labels map[string]string) bool { return labels[survey.DNSLabel] == survey.DNSValue }
+func labelled(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSValue }
 
 // tryMinato lets one pod get queries, and verifies it. If no policy can depend on the label, the pod is verified before
 // too, so that no client meets a broken one.
@@ -66,23 +67,23 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 		return err
 	}
 	if !d.cluster.MayFilter(survey.System) {
-		if err := d.verifyDNS(ctx, e, pod); err != nil {
+		if err := d.probes.verifyDNS(ctx, e, pod); err != nil {
 			return err
 		}
 	}
 	d.say("dns: giving queries to pod %s", pod.Name)
-	if err := amend(ctx, d.mover, d.Client.CoreV1().Pods(survey.System), pod.Name, func(p *corev1.Pod) {
-		metav1.SetMetaDataLabel(&p.ObjectMeta, survey.DNSLabel, survey.DNSValue)
+	if err := amend(ctx, d.env, d.Client.CoreV1().Pods(survey.System), pod.Name, func(p *corev1.Pod) {
+		metav1.SetMetaDataLabel(&p.ObjectMeta, model.DNSLabel, model.DNSValue)
 	}); err != nil {
 		return err
 	}
-	return d.verifyDNS(ctx, e, pod)
+	return d.probes.verifyDNS(ctx, e, pod)
 }
 
 func (d dns) startMinato(ctx context.Context) error {
 	d.say("dns: giving queries to all pods of %s", survey.DNSName)
 	return d.rollOut(ctx, d.own, func(o *appsv1.Deployment) error {
-		metav1.SetMetaDataLabel(&o.Spec.Template.ObjectMeta, survey.DNSLabel, survey.DNSValue)
+		metav1.SetMetaDataLabel(&o.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSValue)
 		return restoreReplicas(o)
 	})
 }
@@ -93,7 +94,7 @@ func (d dns) stopMinato(ctx context.Context) error {
 	if d.own == nil {
 		return nil
 	}
-	pods, err := fetch(ctx, d.mover, "list the pods of "+survey.DNSName, func() ([]corev1.Pod, error) {
+	pods, err := fetch(ctx, d.env, "list the pods of "+survey.DNSName, func() ([]corev1.Pod, error) {
 		return d.podsOf(ctx, d.own)
 	})
 	if err != nil {
@@ -106,7 +107,7 @@ func (d dns) stopMinato(ctx context.Context) error {
 		}
 	}
 	if err := d.editDeployment(ctx, d.own, func(o *appsv1.Deployment) error {
-		delete(o.Spec.Template.Labels, survey.DNSLabel)
+		delete(o.Spec.Template.Labels, model.DNSLabel)
 		return restoreReplicas(o)
 	}); err != nil {
 		return err
@@ -130,7 +131,7 @@ func (d dns) tryCoreDNS(ctx context.Context, e *entry) error {
 	if err != nil {
 		return err
 	}
-	return d.verifyDNS(ctx, e, pod)
+	return d.probes.verifyDNS(ctx, e, pod)
 }
 
 func (d dns) startCoreDNS(ctx context.Context) error {

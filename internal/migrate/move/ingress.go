@@ -119,7 +119,7 @@ func (i ingress) settle(ctx context.Context) error {
 // editServices changes all Services for clients.
 func (i ingress) editServices(ctx context.Context, change func(*corev1.Service)) error {
 	for _, s := range i.Services {
-		if err := amend(ctx, i.mover, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
+		if err := amend(ctx, i.env, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
 			return err
 		}
 	}
@@ -131,7 +131,7 @@ func (i ingress) withSlices(ctx context.Context, action string,
 	step func(*corev1.Service, []discoveryv1.EndpointSlice) error) error {
 	for _, s := range i.Services {
 		if err := i.retry(ctx, action+" Service "+s.Name, func() error {
-			all, err := endpointSlices(ctx, i.mover, s.Namespace, s.Name)
+			all, err := endpointSlices(ctx, i.env, s.Namespace, s.Name)
 			if err != nil {
 				return err
 			}

@@ -64,10 +64,10 @@ func (p minatoPods) unmarkUsed(ctx context.Context) error {
 // editSettings changes the namespace and the ConfigMaps of ingress-nginx.
 func (p minatoPods) editSettings(ctx context.Context, change func(*metav1.ObjectMeta)) error {
 	core := p.Client.CoreV1()
-	err := amend(ctx, p.mover, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
+	err := amend(ctx, p.env, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
 	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
 		if name, _ := model.ParseObjectName(p.Old.Flags.Value(flag)); name.Name != "" && err == nil {
-			err = absentIsFine(amend(ctx, p.mover, core.ConfigMaps(name.Namespace), name.Name,
+			err = absentIsFine(amend(ctx, p.env, core.ConfigMaps(name.Namespace), name.Name,
 				func(o *corev1.ConfigMap) { change(&o.ObjectMeta) }))
 		}
 	}
@@ -99,11 +99,11 @@ func (p minatoPods) grant(ctx context.Context) error {
 	meta, api := metav1.ObjectMeta{Name: p.role()}, p.Client.RbacV1()
 	subjects := []rbacv1.Subject{
 		{Kind: rbacv1.ServiceAccountKind, Namespace: p.Pods.Namespace, Name: p.Pods.Spec.Template.Spec.ServiceAccountName}}
-	if err := ensure(ctx, p.mover, api.Roles(p.namespace()), &rbacv1.Role{ObjectMeta: meta},
+	if err := ensure(ctx, p.env, api.Roles(p.namespace()), &rbacv1.Role{ObjectMeta: meta},
 		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
 		return err
 	}
-	return ensure(ctx, p.mover, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{ObjectMeta: meta,
+	return ensure(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{ObjectMeta: meta,
 		RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.role()}},
 		func(o *rbacv1.RoleBinding) { o.Subjects = subjects })
 }
@@ -123,10 +123,10 @@ type creatable[T metav1.Object] interface {
 }
 
 // ensure creates an object with a change, or makes that change in the object that exists.
-func ensure[T metav1.Object](ctx context.Context, m *mover, api creatable[T], o T, change func(T)) error {
+func ensure[T metav1.Object](ctx context.Context, env *env, api creatable[T], o T, change func(T)) error {
 	change(o)
 	exists := false
-	err := m.retry(ctx, "create "+o.GetName(), func() error {
+	err := env.retry(ctx, "create "+o.GetName(), func() error {
 		_, err := api.Create(ctx, o, metav1.CreateOptions{FieldManager: ownName})
 		if exists = apierrors.IsAlreadyExists(err); exists {
 			return nil
@@ -134,7 +134,7 @@ func ensure[T metav1.Object](ctx context.Context, m *mover, api creatable[T], o 
 		return err
 	})
 	if exists {
-		return amend(ctx, m, api, o.GetName(), change)
+		return amend(ctx, env, api, o.GetName(), change)
 	}
 	return err
 }
@@ -145,7 +145,7 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 	for _, s := range p.Services {
 		ports, _ := p.Ports(s)
 		for _, family := range familiesOf(s) {
-			if err := ensure(ctx, p.mover, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
+			if err := ensure(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
 				ObjectMeta: sliceOf(s, s.Name+sliceSuffix(family), p.Pods.Name), AddressType: discoveryv1.AddressType(family),
 			}, func(o *discoveryv1.EndpointSlice) {
 				o.Labels[discoveryv1.LabelManagedBy], o.Ports = p.Pods.Name, ports
@@ -171,7 +171,7 @@ func (p minatoPods) drain(ctx context.Context) error {
 	var suffixes []string
 	for _, s := range p.Services {
 		for _, family := range familiesOf(s) {
-			err := amend(ctx, p.mover, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
+			err := amend(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
 				func(o *discoveryv1.EndpointSlice) {
 					metav1.SetMetaDataLabel(&o.ObjectMeta, discoveryv1.LabelManagedBy, ownName)
 					o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e discoveryv1.Endpoint) bool {

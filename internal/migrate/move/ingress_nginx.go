@@ -39,14 +39,15 @@ func (p nginxPods) startFenced(ctx context.Context) error {
 func (p nginxPods) start(ctx context.Context) error {
 	p.tell("leading the Services to ingress-nginx")
 	return inTurn(ctx, p.run, p.unfence, p.awaitEndpoints, p.deleteLeaving, p.deletePlaceholders,
-		func(ctx context.Context) error { return p.editWebhooks(ctx, p.Old.SelectedBy, enforce) }, p.settle)
+		func(ctx context.Context) error { return webhooks{p.env}.editAdmission(ctx, p.Old.SelectedBy, enforce) }, p.settle)
 }
 
 // stop takes the pods out of the Services before it ends them: nginx stops listening at once, while the proxies of the
 // nodes would still send it connections.
 func (p nginxPods) stop(ctx context.Context) error {
 	p.tell("stopping ingress-nginx")
-	return inTurn(ctx, func(ctx context.Context) error { return p.editWebhooks(ctx, p.Old.SelectedBy, tolerate) },
+	return inTurn(ctx,
+		func(ctx context.Context) error { return webhooks{p.env}.editAdmission(ctx, p.Old.SelectedBy, tolerate) },
 		p.drain, p.addPlaceholders, p.halt, p.deletePlaceholders, p.unfence)
 }
 
@@ -79,7 +80,7 @@ func (p nginxPods) drain(ctx context.Context) error {
 		selected := managedBy(all, model.SelectorController)
 		used = used || slices.ContainsFunc(slices.Concat(selected, managedBy(all, ownName)),
 			func(s discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
-		return copyLeaving(ctx, p.mover, s, selected, func(discoveryv1.Endpoint) bool { return false })
+		return copyLeaving(ctx, p.env, s, selected, func(discoveryv1.Endpoint) bool { return false })
 	})
 	if err != nil || !used {
 		return err
@@ -105,7 +106,7 @@ func (p nginxPods) run(ctx context.Context) error {
 		return p.editDeployment(ctx, d, disown)
 	}
 	api, name := p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName()
-	if _, err := edit(ctx, p.mover, api, name, resume); err != nil {
+	if _, err := edit(ctx, p.env, api, name, resume); err != nil {
 		return err
 	}
 	return p.retry(ctx, "wait for DaemonSet "+name, func() error {
@@ -130,14 +131,14 @@ func (p nginxPods) halt(ctx context.Context) (err error) {
 	if d, ok := p.Old.Object.(*appsv1.Deployment); ok {
 		err = p.editDeployment(ctx, d, removeReplicas)
 	} else {
-		err = amend(ctx, p.mover, p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName(),
+		err = amend(ctx, p.env, p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName(),
 			func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeName = survey.Parked })
 	}
 	if err != nil {
 		return err
 	}
 	grace := time.Duration(ptr.Deref(p.Old.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
-	return retryFor(ctx, p.mover, p.Timeout+grace, "stop ingress-nginx", func() error {
+	return retryFor(ctx, p.env, p.Timeout+grace, "stop ingress-nginx", func() error {
 		return allGone(p.livePods(ctx, p.namespace(), p.Old.Selector))
 	})
 }

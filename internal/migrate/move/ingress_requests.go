@@ -146,7 +146,7 @@ func (r requests) verify(ctx context.Context, e *entry, what string) error {
 			r.say("differs: %s", line)
 		}
 	}
-	return r.conclude(what, "request", worse)
+	return r.probes.conclude(what, "request", worse)
 }
 
 // worseAnswer counts an answer that is more open too, but only in a switch: on the way back, ingress-nginx is right.

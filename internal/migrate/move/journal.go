@@ -34,80 +34,97 @@ type entry struct {
 	Down map[string][]string `json:"down,omitzero"`
 }
 
-func (m *mover) journal() map[string]string {
-	return m.cluster.ConfigMaps.Data(survey.System, survey.Journal)
+// journal keeps in the API what a move has begun, and guards what minato serves against `helm uninstall`.
+type journal struct{ *env }
+
+func (j journal) data() map[string]string {
+	return j.cluster.ConfigMaps.Data(survey.System, survey.Journal)
 }
 
 // begin returns the entry of an interrupted move in the same direction, or else writes a new one.
-func (m *mover) begin(ctx context.Context, part part, p plan) (*entry, error) {
+func (j journal) begin(ctx context.Context, part part, p plan) (*entry, error) {
 	e, key := &entry{}, survey.JournalKey(part.component, part.class)
-	if json.Unmarshal([]byte(m.journal()[key]), e) == nil && e.Direction == m.Direction {
-		m.say("%s: continuing an interrupted move", part)
+	if json.Unmarshal([]byte(j.data()[key]), e) == nil && e.Direction == j.Direction {
+		j.say("%s: continuing an interrupted move", part)
 	} else {
 		e = &entry{
-			Direction: m.Direction, FromServed: p.from.serves, ToServed: p.to.serves, Agents: p.agents,
-			AddonDisabled: m.addonDisabled(part.component),
+			Direction: j.Direction, FromServed: p.from.serves, ToServed: p.to.serves, Agents: p.agents,
+			AddonDisabled: addons{j.env}.disabled(part.component),
 			Down:          e.Down, // the interrupted move may have left a node without sessions
 		}
 	}
-	e.Components, e.Classes = m.Components, m.Classes
+	e.Components, e.Classes = j.Components, j.Classes
 	if err := p.record(ctx, e); err != nil {
 		return nil, err
 	}
-	if err := m.save(ctx, part, e); err != nil || m.Direction == Revert || !e.FromServed && p.byNode == nil {
+	if err := j.save(ctx, part, e); err != nil || j.Direction == Revert || !reversible(p, e) {
 		return e, err
 	}
-	return e, m.guard(ctx, part)
+	return e, j.guard(ctx, part)
 }
 
-func (m *mover) save(ctx context.Context, part part, e *entry) error {
+// reversible reports whether a switch has a program to go back to. If it has none, it is only guarded once it has
+// succeeded, because no revert could remove the guard after a failure.
+func reversible(p plan, e *entry) bool { return e.FromServed || p.byNode != nil }
+
+// finish records that a move has succeeded.
+func (j journal) finish(ctx context.Context, part part, p plan, e *entry) error {
+	if j.Direction == Switch && !reversible(p, e) {
+		if err := j.guard(ctx, part); err != nil {
+			return err
+		}
+	}
+	return j.end(ctx, part, j.Direction == Revert)
+}
+
+func (j journal) save(ctx context.Context, part part, e *entry) error {
 	text, err := json.Marshal(e)
 	if err != nil {
 		return fmt.Errorf("encode the journal: %w", err)
 	}
-	return m.editJournal(ctx, func(data map[string]string) {
+	return j.edit(ctx, func(data map[string]string) {
 		if data[survey.JournalKey(part.component, part.class)] = string(text); part.component == survey.Proxy {
-			data[imageKey] = m.image()
+			data[imageKey] = j.image()
 		}
 	})
 }
 
 // end removes the entry of a part.
-func (m *mover) end(ctx context.Context, part part, reverted bool) error {
+func (j journal) end(ctx context.Context, part part, reverted bool) error {
 	if reverted {
-		if err := m.unguard(ctx, part); err != nil {
+		if err := j.unguard(ctx, part); err != nil {
 			return err
 		}
 	}
-	return m.editJournal(ctx, func(data map[string]string) {
+	return j.edit(ctx, func(data map[string]string) {
 		if delete(data, survey.JournalKey(part.component, part.class)); reverted && part.component == survey.Proxy {
 			delete(data, imageKey)
 		}
 	})
 }
 
-// editJournal changes the journal, which exists only while it has a key.
-func (m *mover) editJournal(ctx context.Context, change func(map[string]string)) error {
-	api := m.Client.CoreV1().ConfigMaps(survey.System)
-	return m.retry(ctx, "write ConfigMap "+survey.Journal, func() error {
-		journal, err := api.Get(ctx, survey.Journal, metav1.GetOptions{})
+// edit changes the journal, which exists only while it has a key.
+func (j journal) edit(ctx context.Context, change func(map[string]string)) error {
+	api := j.Client.CoreV1().ConfigMaps(survey.System)
+	return j.retry(ctx, "write ConfigMap "+survey.Journal, func() error {
+		o, err := api.Get(ctx, survey.Journal, metav1.GetOptions{})
 		exists := err == nil
 		if apierrors.IsNotFound(err) {
-			journal, err = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: survey.Journal}}, nil
+			o, err = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: survey.Journal}}, nil
 		}
 		if err != nil {
 			return err
 		}
-		if journal.Data == nil {
-			journal.Data = map[string]string{}
+		if o.Data == nil {
+			o.Data = map[string]string{}
 		}
-		switch change(journal.Data); {
-		case exists && len(journal.Data) == 0:
+		switch change(o.Data); {
+		case exists && len(o.Data) == 0:
 			err = api.Delete(ctx, survey.Journal, metav1.DeleteOptions{})
 		case exists:
-			_, err = api.Update(ctx, journal, metav1.UpdateOptions{})
-		case len(journal.Data) > 0:
-			_, err = api.Create(ctx, journal, metav1.CreateOptions{})
+			_, err = api.Update(ctx, o, metav1.UpdateOptions{})
+		case len(o.Data) > 0:
+			_, err = api.Create(ctx, o, metav1.CreateOptions{})
 		}
 		return err
 	})

@@ -24,11 +24,14 @@ const (
 	takeAfter   = 30 * time.Second
 )
 
-// lock keeps other runs away, until unlock is called. The context ends if the lock is lost.
-func (m *mover) lock(ctx context.Context) (_ context.Context, unlock func(), err error) {
+// lock is the Lease that keeps other runs away.
+type lock struct{ *env }
+
+// take holds the lock until unlock is called. The context ends if the lock is lost.
+func (l lock) take(ctx context.Context) (_ context.Context, unlock func(), err error) {
 	host, _ := os.Hostname()
 	holder := fmt.Sprintf("process %d on %s (%s)", os.Getpid(), host, rand.String(5))
-	if err := m.acquire(ctx, holder); err != nil {
+	if err := l.acquire(ctx, holder); err != nil {
 		return nil, nil, err
 	}
 	locked, lose := context.WithCancelCause(ctx)
@@ -37,14 +40,14 @@ func (m *mover) lock(ctx context.Context) (_ context.Context, unlock func(), err
 	ended := make(chan struct{})
 	go func() { // ends with unlock
 		defer close(ended)
-		lose(m.renew(renewing, holder))
+		lose(l.renew(renewing, holder))
 	}()
 	return locked, func() {
 		stop()
 		<-ended
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpAfter)
 		defer cancel()
-		api := m.Client.CoordinationV1().Leases(survey.System)
+		api := l.Client.CoordinationV1().Leases(survey.System)
 		if lease, err := api.Get(ctx, survey.Journal, metav1.GetOptions{}); err == nil && holderOf(lease) == holder {
 			_ = api.Delete(ctx, lease.Name, *metav1.NewRVDeletionPrecondition(lease.ResourceVersion)) // or it expires
 		}
@@ -54,8 +57,8 @@ func (m *mover) lock(ctx context.Context) (_ context.Context, unlock func(), err
 func holderOf(lease *coordinationv1.Lease) string { return ptr.Deref(lease.Spec.HolderIdentity, "") }
 
 // acquire takes the Lease. It watches whether one that exists is renewed, because the clocks of two users can differ.
-func (m *mover) acquire(ctx context.Context, holder string) error {
-	api := m.Client.CoordinationV1().Leases(survey.System)
+func (l lock) acquire(ctx context.Context, holder string) error {
+	api := l.Client.CoordinationV1().Leases(survey.System)
 	own := coordinationv1.LeaseSpec{HolderIdentity: &holder, RenewTime: ptr.To(metav1.NowMicro())}
 	var first *coordinationv1.Lease
 	for start := time.Now(); ; {
@@ -69,7 +72,7 @@ func (m *mover) acquire(ctx context.Context, holder string) error {
 		case err != nil:
 		case first == nil:
 			first, start = lease, time.Now()
-			m.say("%s holds the lock; waiting up to %s to see whether it still runs", holderOf(lease), takeAfter)
+			l.say("%s holds the lock; waiting up to %s to see whether it still runs", holderOf(lease), takeAfter)
 		case holderOf(lease) != holderOf(first) || !lease.Spec.RenewTime.Equal(first.Spec.RenewTime):
 			return fmt.Errorf("another move is under way, by %s; wait until it has ended", holderOf(lease))
 		case time.Since(start) >= takeAfter:
@@ -88,8 +91,8 @@ func (m *mover) acquire(ctx context.Context, holder string) error {
 }
 
 // renew keeps the Lease until ctx ends, and returns why it has stopped.
-func (m *mover) renew(ctx context.Context, holder string) error {
-	api := m.Client.CoordinationV1().Leases(survey.System)
+func (l lock) renew(ctx context.Context, holder string) error {
+	api := l.Client.CoordinationV1().Leases(survey.System)
 	for deadline := time.Now().Add(giveUpAfter); wake.Sleep(ctx, renewEvery) == nil; {
 		attempt, cancel := context.WithDeadline(ctx, deadline)
 		now := metav1.NowMicro()

@@ -8,14 +8,12 @@
 package move
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"k8s.io/client-go/kubernetes"
@@ -53,12 +51,11 @@ type Config struct {
 
 // mover carries out one run.
 type mover struct {
-	Config
-	cluster *survey.Cluster // as it was before the current component
-	probes  probes
-
-	mu        sync.Mutex // for Progress and uncleaned
-	uncleaned []string   // the nodes on which a revert could not remove the agents' rules
+	*env
+	journal journal
+	addons  addons
+	probes  *probes
+	cleaner *cleaner
 }
 
 // program is one side of a move.
@@ -97,7 +94,8 @@ type plan struct {
 // Run moves the components one after another. If one fails, it is undone, and those before it stay moved. If ctx ends,
 // nothing is undone.
 func Run(ctx context.Context, cfg Config) error {
-	m := &mover{Config: cfg}
+	e := &env{Config: cfg}
+	m := &mover{e, journal{e}, addons{e}, &probes{env: e}, &cleaner{env: e}}
 	order := []survey.Component{survey.Proxy, survey.DNS, survey.LoadBalancer, survey.Ingress}
 	if m.Direction == Revert {
 		slices.Reverse(order) // the agents can only go when they no longer answer queries
@@ -107,12 +105,12 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	ctx, unlock, err := m.lock(ctx)
+	ctx, unlock, err := lock{e}.take(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	defer m.closeProbes(ctx)
+	defer m.probes.close(ctx)
 	for _, part := range parts {
 		if err := m.move(ctx, part); err != nil {
 			return fmt.Errorf("%s %s: %w", m.Direction, part, err)
@@ -149,7 +147,7 @@ func (m *mover) preflight(ctx context.Context, components []survey.Component) (p
 	if len(blockers) > 0 {
 		return nil, errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
 	}
-	if _, err := m.probeNodes(nil); err != nil {
+	if _, err := m.probes.chooseNodes(nil); err != nil {
 		return nil, err
 	}
 	for _, component := range components {
@@ -180,7 +178,7 @@ func (m *mover) plan(of part) (p plan, err error) {
 	default:
 		p, err = m.planDNS()
 	}
-	p.record, p.verify = m.record, m.verify
+	p.record, p.verify = m.probes.record, m.probes.verify
 	return p, err
 }
 
@@ -192,26 +190,21 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 	if err != nil {
 		return err
 	}
-	e, err := m.begin(ctx, part, p)
+	e, err := m.journal.begin(ctx, part, p)
 	if err != nil {
 		return err
 	}
 	err = m.forward(ctx, part, p, e)
 	again := "`" + survey.Command(string(m.Direction), m.Components, m.Classes) + "`"
-	if err == nil && len(m.uncleaned) > 0 {
-		slices.Sort(m.uncleaned)
+	if err == nil && len(m.cleaner.left) > 0 {
+		slices.Sort(m.cleaner.left)
 		return errors.Join(fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
 			"connections to old endpoints\nrun %s again with an --image that these nodes can pull, or reboot them",
-			strings.Join(m.uncleaned, ", "), again), m.end(ctx, part, false))
+			strings.Join(m.cleaner.left, ", "), again), m.journal.end(ctx, part, false))
 	}
 	if err == nil {
 		m.say("%s: done; %s serves", part, p.to.name)
-		if m.Direction == Switch && !e.FromServed { // there was nothing to go back to, so begin may have left it
-			if err := m.guard(ctx, part); err != nil {
-				return err
-			}
-		}
-		return m.end(ctx, part, m.Direction == Revert)
+		return m.journal.finish(ctx, part, p, e)
 	}
 	if ctx.Err() != nil {
 		m.say("%s: the move is unfinished; continue it with %s", part, again)
@@ -230,7 +223,7 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 			"or go in the other direction", err, undoErr, again)
 	}
 	reverted := m.Direction == Switch && e.FromServed
-	return errors.Join(fmt.Errorf("the move was undone: %w", err), m.end(ctx, part, reverted))
+	return errors.Join(fmt.Errorf("the move was undone: %w", err), m.journal.end(ctx, part, reverted))
 }
 
 func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error {
@@ -252,7 +245,7 @@ func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error 
 	if err := p.verify(ctx, e, part.String()+" without "+p.from.name); err != nil {
 		return err
 	}
-	return m.disableAddon(ctx, part.component, m.Direction == Switch)
+	return m.addons.disable(ctx, part.component, m.Direction == Switch)
 }
 
 // minatoDown reports whether undoing a revert would give the work to pods that do not run.
@@ -276,30 +269,5 @@ func (m *mover) undo(ctx context.Context, component survey.Component, p plan, e 
 			return err
 		}
 	}
-	return m.disableAddon(ctx, component, e.AddonDisabled)
-}
-
-// orient returns the programs in the order of the move.
-func (m *mover) orient(old, minato program) (from, to program) {
-	if m.Direction == Switch {
-		return old, minato
-	}
-	return minato, old
-}
-
-// image returns the image of the temporary pods, or "" if there is none.
-func (m *mover) image() string {
-	installed := ""
-	if agents := m.cluster.Agents(); len(agents) > 0 {
-		installed = agents[0].Spec.Template.Spec.Containers[0].Image
-	} else if d := m.cluster.MinatoDNS(); d != nil {
-		installed = d.Spec.Template.Spec.Containers[0].Image
-	}
-	return cmp.Or(m.Image, installed, m.journal()[imageKey])
-}
-
-func (m *mover) say(format string, args ...any) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	fmt.Fprintf(m.Progress, format+"\n", args...)
+	return m.addons.disable(ctx, component, e.AddonDisabled)
 }

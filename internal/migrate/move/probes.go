@@ -24,10 +24,11 @@ type Prober interface {
 	Close(context.Context) error
 }
 
-// probes are the pods of a run. They stay for all its rounds.
+// probes verify the steps of a run. Their pods stay for all its rounds.
 type probes struct {
-	Prober
-	nodes []string
+	*env
+	running Prober // nil: there are no pods
+	nodes   []string
 }
 
 // readyNodes returns the names of the nodes that can be moved, workers first.
@@ -48,16 +49,16 @@ func readyNodes(all []corev1.Node) (names []string) {
 	return names
 }
 
-// probeNodes chooses the node that moves first, and a second one for the probes. It prefers those of an earlier run.
-func (m *mover) probeNodes(earlier []string) (chosen []string, err error) {
-	ready := readyNodes(m.cluster.Nodes)
+// chooseNodes chooses the node that moves first, and a second one for the probes. It prefers those of an earlier run.
+func (v *probes) chooseNodes(earlier []string) (chosen []string, err error) {
+	ready := readyNodes(v.cluster.Nodes)
 	switch {
 	case len(ready) == 0:
 		return nil, errors.New("the cluster has no Linux node that is Ready")
-	case m.Node != "" && !slices.Contains(ready, m.Node):
-		return nil, fmt.Errorf("%q is not a Linux node that is Ready; these are: %s", m.Node, survey.Some(ready))
+	case v.Node != "" && !slices.Contains(ready, v.Node):
+		return nil, fmt.Errorf("%q is not a Linux node that is Ready; these are: %s", v.Node, survey.Some(ready))
 	}
-	for _, name := range slices.Concat([]string{m.Node}, earlier, ready) {
+	for _, name := range slices.Concat([]string{v.Node}, earlier, ready) {
 		if len(chosen) < 2 && slices.Contains(ready, name) && !slices.Contains(chosen, name) {
 			chosen = append(chosen, name)
 		}
@@ -66,52 +67,52 @@ func (m *mover) probeNodes(earlier []string) (chosen []string, err error) {
 }
 
 // prober returns the pods for probes on these nodes.
-func (m *mover) prober(ctx context.Context, nodes []string) (Prober, error) {
-	if m.probes.Prober != nil && slices.Equal(m.probes.nodes, nodes) {
-		return m.probes, nil
+func (v *probes) prober(ctx context.Context, nodes []string) (Prober, error) {
+	if v.running != nil && slices.Equal(v.nodes, nodes) {
+		return v.running, nil
 	}
-	m.closeProbes(ctx)
-	m.say("starting the probes on %s", strings.Join(nodes, " and "))
-	p, err := m.StartProbes(ctx, m.image(), nodes)
+	v.close(ctx)
+	v.say("starting the probes on %s", strings.Join(nodes, " and "))
+	p, err := v.StartProbes(ctx, v.image(), nodes)
 	if err != nil {
 		return nil, fmt.Errorf("start the probes: %w", err)
 	}
-	m.probes = probes{p, nodes}
+	v.running, v.nodes = p, nodes
 	return p, nil
 }
 
-func (m *mover) closeProbes(ctx context.Context) {
-	if m.probes.Prober != nil {
-		if err := m.probes.Close(ctx); err != nil {
-			m.say("warning: %v", err)
+func (v *probes) close(ctx context.Context) {
+	if v.running != nil {
+		if err := v.running.Close(ctx); err != nil {
+			v.say("warning: %v", err)
 		}
 	}
-	m.probes = probes{}
+	v.running, v.nodes = nil, nil
 }
 
 // record gives an entry its nodes and their results, unless it has them from an interrupted run.
-func (m *mover) record(ctx context.Context, e *entry) error {
-	nodes, err := m.probeNodes(e.Nodes)
+func (v *probes) record(ctx context.Context, e *entry) error {
+	nodes, err := v.chooseNodes(e.Nodes)
 	if err == nil && (e.Before == nil || !slices.Equal(nodes, e.Nodes)) {
 		e.Nodes = nodes
-		e.Before, err = m.baseline(ctx, nodes, !e.FromServed)
+		e.Before, err = v.baseline(ctx, nodes, !e.FromServed)
 	}
 	return err
 }
 
 // baseline returns the results before a move, or nil if the move is not verified. A revert goes on without them,
 // because the cluster may be too broken for the probes. So does a switch that repairs, after failed ones.
-func (m *mover) baseline(ctx context.Context, nodes []string, repairs bool) (*verify.Report, error) {
-	if m.StartProbes == nil {
+func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*verify.Report, error) {
+	if v.StartProbes == nil {
 		return nil, nil
 	}
 	var r verify.Report
-	p, err := m.prober(ctx, nodes)
+	p, err := v.prober(ctx, nodes)
 	if err == nil {
 		r, err = p.Probe(ctx)
 	}
-	if err == nil && !r.OK() && m.Direction == Switch { // pods that have just started may be the cause
-		m.say("%s failed before the change; probing again", plural.Of(len(r.With(verify.Failed)), "probe"))
+	if err == nil && !r.OK() && v.Direction == Switch { // pods that have just started may be the cause
+		v.say("%s failed before the change; probing again", plural.Of(len(r.With(verify.Failed)), "probe"))
 		r, err = p.Probe(ctx)
 	}
 	passed, failed := r.With(verify.Passed), r.With(verify.Failed)
@@ -119,33 +120,33 @@ func (m *mover) baseline(ctx context.Context, nodes []string, repairs bool) (*ve
 	case err != nil:
 	case len(passed) == 0:
 		err = errors.New("no probe passes; `minato verify` shows why")
-	case len(failed) > 0 && m.Direction == Switch && !m.Force && !repairs:
+	case len(failed) > 0 && v.Direction == Switch && !v.Force && !repairs:
 		err = fmt.Errorf("%d of %d probes fail already, so they could not show what the switch breaks; the first is %s\n"+
 			"`minato verify` lists them; repair the cause, or switch with --force", len(failed), len(failed)+len(passed),
 			failed[0])
 	}
 	switch {
-	case err != nil && m.Direction == Revert && ctx.Err() == nil:
-		m.say("warning: the revert is not verified: %v", err)
+	case err != nil && v.Direction == Revert && ctx.Err() == nil:
+		v.say("warning: the revert is not verified: %v", err)
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("probe the cluster before the change: %w", err)
 	}
-	m.say("before the change: %s passed, %d failed", plural.Of(len(passed), "probe"), len(failed))
+	v.say("before the change: %s passed, %d failed", plural.Of(len(passed), "probe"), len(failed))
 	return &r, nil
 }
 
 // verify runs all probes, and fails if one is worse than before the move.
-func (m *mover) verify(ctx context.Context, e *entry, what string) error {
-	return m.compare(ctx, e, what, func(p Prober) ([]verify.Difference, error) {
+func (v *probes) verify(ctx context.Context, e *entry, what string) error {
+	return v.compare(ctx, e, what, func(p Prober) ([]verify.Difference, error) {
 		after, err := p.Probe(ctx)
 		return verify.Compare(*e.Before, after), err
 	})
 }
 
 // verifyDNS asks one DNS pod directly. Through the Service, the other pods would hide its failure.
-func (m *mover) verifyDNS(ctx context.Context, e *entry, pod *corev1.Pod) error {
-	return m.compare(ctx, e, "pod "+pod.Name, func(p Prober) ([]verify.Difference, error) {
+func (v *probes) verifyDNS(ctx context.Context, e *entry, pod *corev1.Pod) error {
+	return v.compare(ctx, e, "pod "+pod.Name, func(p Prober) ([]verify.Difference, error) {
 		addr, err := netip.ParseAddr(pod.Status.PodIP)
 		if err != nil {
 			return nil, err
@@ -157,14 +158,14 @@ func (m *mover) verifyDNS(ctx context.Context, e *entry, pod *corev1.Pod) error 
 	})
 }
 
-func (m *mover) compare(ctx context.Context, e *entry, what string,
+func (v *probes) compare(ctx context.Context, e *entry, what string,
 	run func(Prober) ([]verify.Difference, error)) error {
-	if m.StartProbes == nil || e.Before == nil {
+	if v.StartProbes == nil || e.Before == nil {
 		return nil
 	}
-	p, err := m.prober(ctx, e.Nodes)
-	if err != nil && m.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
-		m.say("warning: the revert is not verified: %v", err)
+	p, err := v.prober(ctx, e.Nodes)
+	if err != nil && v.Direction == Revert && ctx.Err() == nil { // they did start before an interruption
+		v.say("warning: the revert is not verified: %v", err)
 		e.Before = nil
 		return nil
 	}
@@ -178,22 +179,22 @@ func (m *mover) compare(ctx context.Context, e *entry, what string,
 	var worse []string
 	for _, d := range differences {
 		// NetworkPolicies and access lists depend on the client's address. On the way back, kube-proxy is right.
-		lostSource := m.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
+		lostSource := v.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
 		if d.Worse() || lostSource {
 			worse = append(worse, "  "+d.String())
 		} else {
-			m.say("differs: %s", d)
+			v.say("differs: %s", d)
 		}
 	}
-	return m.conclude(what, "probe", worse)
+	return v.conclude(what, "probe", worse)
 }
 
 // conclude ends a verification. worse has a line for each probe or request that is worse than before the move.
-func (m *mover) conclude(what, unit string, worse []string) error {
+func (v *probes) conclude(what, unit string, worse []string) error {
 	if len(worse) > 0 {
 		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Of(len(worse), unit),
 			strings.Join(worse, "\n"))
 	}
-	m.say("verified: %s", what)
+	v.say("verified: %s", what)
 	return nil
 }

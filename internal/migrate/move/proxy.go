@@ -43,13 +43,13 @@ func (m *mover) planProxy() (plan, error) {
 		leaving = agents
 	}
 	p.try = func(ctx context.Context, e *entry) error {
-		if err := errors.Join(m.sweepCleanups(ctx), leaving.other.start(ctx)); err != nil {
+		if err := errors.Join(m.cleaner.sweep(ctx), leaving.other.start(ctx)); err != nil {
 			return err
 		}
 		if err := leaving.stopOn(ctx, e.Nodes[:1]); err != nil {
 			return err
 		}
-		return m.verify(ctx, e, e.Nodes[0]+" without "+leaving.name)
+		return m.probes.verify(ctx, e, e.Nodes[0]+" without "+leaving.name)
 	}
 	return p, nil
 }
@@ -195,10 +195,10 @@ func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
 			}
 		}
 		if err == nil {
-			err = p.runOn(ctx, node, p.cleanup)
+			err = p.cleaner.runOn(ctx, node, p.cleanup)
 		}
 		if errors.Is(err, errNoImage) && p.name == survey.AgentName {
-			p.skipCleanup(node, err)
+			p.cleaner.skip(node, err)
 			return nil
 		}
 		if err != nil || len(p.keep) == 0 {
@@ -224,7 +224,7 @@ func (p *proxy) awaitServing(ctx context.Context, node string) error {
 	if err := p.awaitPod(ctx, node); err != nil || p.name == survey.AgentName {
 		return err
 	}
-	err := p.runOn(ctx, node, "--await-kube-proxy")
+	err := p.cleaner.runOn(ctx, node, "--await-kube-proxy")
 	if errors.Is(err, errOldImage) {
 		return nil
 	}

@@ -18,6 +18,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/migrate/survey"
+	"minato/internal/model"
 	"minato/internal/sys/wake"
 )
 
@@ -39,7 +40,7 @@ func (r route) apply(s *corev1.Service) {
 // toPods points a Service at all pods with the label of the cluster's DNS.
 func toPods(s *corev1.Service) {
 	if survey.SelectsAgents(s) {
-		s.Spec.Selector[survey.DNSLabel], s.Spec.TrafficDistribution = survey.DNSValue, nil
+		s.Spec.Selector[model.DNSLabel], s.Spec.TrafficDistribution = model.DNSValue, nil
 		for i, p := range s.Spec.Ports {
 			s.Spec.Ports[i].TargetPort = intstr.FromInt32(p.Port)
 		}
@@ -78,13 +79,13 @@ func (d dns) services(ctx context.Context) (all []*corev1.Service, err error) {
 }
 
 func (d dns) service(ctx context.Context, name string) (*corev1.Service, error) {
-	return fetch(ctx, d.mover, "read Service "+name, func() (*corev1.Service, error) {
+	return fetch(ctx, d.env, "read Service "+name, func() (*corev1.Service, error) {
 		return d.Client.CoreV1().Services(survey.System).Get(ctx, name, metav1.GetOptions{})
 	})
 }
 
-func endpointSlices(ctx context.Context, m *mover, namespace, service string) ([]discoveryv1.EndpointSlice, error) {
-	list, err := m.Client.DiscoveryV1().EndpointSlices(namespace).List(ctx,
+func endpointSlices(ctx context.Context, env *env, namespace, service string) ([]discoveryv1.EndpointSlice, error) {
+	list, err := env.Client.DiscoveryV1().EndpointSlices(namespace).List(ctx,
 		metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + service})
 	if err != nil {
 		return nil, err
@@ -108,7 +109,7 @@ func (d dns) selected(ctx context.Context, set labels.Set) (func(discoveryv1.End
 func (d dns) awaitEndpoint(ctx context.Context, service string, set labels.Set) error {
 	return d.retry(ctx, "wait for Service "+service, func() error {
 		wanted, podsErr := d.selected(ctx, set)
-		all, err := endpointSlices(ctx, d.mover, survey.System, service)
+		all, err := endpointSlices(ctx, d.env, survey.System, service)
 		for _, slice := range slices.DeleteFunc(all, ownSlice) {
 			for _, e := range slice.Endpoints {
 				if ptr.Deref(e.Conditions.Ready, true) && wanted(e) {
@@ -134,7 +135,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 		if err := d.retry(ctx, "keep the endpoints of Service "+name, keep); err != nil {
 			return err
 		}
-		if err := amend(ctx, d.mover, d.Client.CoreV1().Services(survey.System), name, change); err != nil {
+		if err := amend(ctx, d.env, d.Client.CoreV1().Services(survey.System), name, change); err != nil {
 			return err
 		}
 		if err := d.awaitEndpoint(ctx, name, after.Spec.Selector); err != nil {
@@ -142,7 +143,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 		}
 	}
 	return d.retry(ctx, "release the old endpoints of Service "+name, func() error {
-		all, err := endpointSlices(ctx, d.mover, survey.System, name)
+		all, err := endpointSlices(ctx, d.env, survey.System, name)
 		if slices.ContainsFunc(all, ownSlice) {
 			err = wake.Sleep(ctx, propagation)
 		}
@@ -159,11 +160,11 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 // keepLeaving copies the endpoints that a Service will no longer select.
 func (d dns) keepLeaving(ctx context.Context, next *corev1.Service) error {
 	stays, podsErr := d.selected(ctx, next.Spec.Selector)
-	all, err := endpointSlices(ctx, d.mover, survey.System, next.Name)
+	all, err := endpointSlices(ctx, d.env, survey.System, next.Name)
 	if err := errors.Join(podsErr, err); err != nil {
 		return err
 	}
-	return copyLeaving(ctx, d.mover, next, slices.DeleteFunc(all, ownSlice), stays)
+	return copyLeaving(ctx, d.env, next, slices.DeleteFunc(all, ownSlice), stays)
 }
 
 // terminating are the conditions of an endpoint that gets new connections only if there is no ready one.
@@ -181,7 +182,7 @@ func sliceOf(s *corev1.Service, name, manager string) metav1.ObjectMeta {
 }
 
 // copyLeaving copies the endpoints that serve and do not stay into slices of this package, as terminating ones.
-func copyLeaving(ctx context.Context, m *mover, s *corev1.Service, from []discoveryv1.EndpointSlice,
+func copyLeaving(ctx context.Context, env *env, s *corev1.Service, from []discoveryv1.EndpointSlice,
 	stays func(discoveryv1.Endpoint) bool) error {
 	for _, slice := range from {
 		leaving := slices.DeleteFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
@@ -193,7 +194,7 @@ func copyLeaving(ctx context.Context, m *mover, s *corev1.Service, from []discov
 		for i := range leaving {
 			leaving[i].Conditions = terminating()
 		}
-		_, err := m.Client.DiscoveryV1().EndpointSlices(s.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
+		_, err := env.Client.DiscoveryV1().EndpointSlices(s.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
 			ObjectMeta:  sliceOf(s, slice.Name+leavingSuffix, ownName),
 			AddressType: slice.AddressType, Ports: slice.Ports, Endpoints: leaving,
 		}, metav1.CreateOptions{})

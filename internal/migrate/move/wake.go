@@ -24,10 +24,10 @@ func wakeUps() (all []*discoveryv1.EndpointSlice) {
 
 // wakeKubeProxy makes kube-proxy open the health check ports that an agent has just closed. It tries them again only
 // after a change of endpoints, so the wakeUps come and go.
-func (m *mover) wakeKubeProxy(ctx context.Context) error {
+func (p *proxy) wakeKubeProxy(ctx context.Context) error {
 	for _, slice := range wakeUps() {
-		if err := m.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
-			_, err := m.Client.DiscoveryV1().EndpointSlices(survey.System).Create(ctx, slice, metav1.CreateOptions{})
+		if err := p.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
+			_, err := p.Client.DiscoveryV1().EndpointSlices(survey.System).Create(ctx, slice, metav1.CreateOptions{})
 			if apierrors.IsAlreadyExists(err) { // for another node; deleting it is a change too
 				return nil
 			}
@@ -36,13 +36,13 @@ func (m *mover) wakeKubeProxy(ctx context.Context) error {
 			return err
 		}
 	}
-	return m.deleteWakeUps(ctx)
+	return p.deleteWakeUps(ctx)
 }
 
-func (m *mover) deleteWakeUps(ctx context.Context) error {
+func (p *proxy) deleteWakeUps(ctx context.Context) error {
 	for _, slice := range wakeUps() {
-		if err := m.retry(ctx, "delete EndpointSlice "+slice.Name, func() error {
-			return absentIsFine(m.Client.DiscoveryV1().EndpointSlices(survey.System).Delete(ctx, slice.Name,
+		if err := p.retry(ctx, "delete EndpointSlice "+slice.Name, func() error {
+			return absentIsFine(p.Client.DiscoveryV1().EndpointSlices(survey.System).Delete(ctx, slice.Name,
 				metav1.DeleteOptions{}))
 		}); err != nil {
 			return err

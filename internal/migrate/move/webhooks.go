@@ -18,18 +18,21 @@ import (
 	"minato/internal/source/kube"
 )
 
-// editWebhooks changes the admission webhooks behind some Services. beforeAnnotation lists those that a switch has
+// webhooks are what the API calls in the programs that a move stops.
+type webhooks struct{ *env }
+
+// editAdmission changes the admission webhooks behind some Services. beforeAnnotation lists those that a switch has
 // changed.
-func (m *mover) editWebhooks(ctx context.Context, behind func(*corev1.Service) bool,
+func (h webhooks) editAdmission(ctx context.Context, behind func(*corev1.Service) bool,
 	change func(w *admissionv1.ValidatingWebhook, changed []string) []string) error {
 	answered := func(w admissionv1.ValidatingWebhook) bool {
 		to := w.ClientConfig.Service
-		return to != nil && slices.ContainsFunc(m.cluster.Services, func(s corev1.Service) bool {
+		return to != nil && slices.ContainsFunc(h.cluster.Services, func(s corev1.Service) bool {
 			return s.Namespace == to.Namespace && s.Name == to.Name && behind(&s)
 		})
 	}
-	api := m.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
-	all, err := fetch(ctx, m, "list the admission webhooks",
+	api := h.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
+	all, err := fetch(ctx, h.env, "list the admission webhooks",
 		func() (*admissionv1.ValidatingWebhookConfigurationList, error) {
 			return api.List(ctx, metav1.ListOptions{})
 		})
@@ -40,7 +43,7 @@ func (m *mover) editWebhooks(ctx context.Context, behind func(*corev1.Service) b
 		if !slices.ContainsFunc(o.Webhooks, answered) {
 			continue
 		}
-		if err := amend(ctx, m, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
+		if err := amend(ctx, h.env, api, o.Name, func(o *admissionv1.ValidatingWebhookConfiguration) {
 			changed := strings.Fields(o.Annotations[beforeAnnotation])
 			for i, w := range o.Webhooks {
 				if answered(w) {
@@ -82,9 +85,10 @@ func (u untyped) Get(ctx context.Context, name string, o metav1.GetOptions) (*un
 }
 
 // editDefinition changes a CustomResourceDefinition, if the cluster has it.
-func (m *mover) editDefinition(ctx context.Context, name string, change func(*unstructured.Unstructured) error) error {
+func (h webhooks) editDefinition(ctx context.Context, name string,
+	change func(*unstructured.Unstructured) error) error {
 	kind := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
-	_, err := edit(ctx, m, untyped{kube.Custom(m.Client).Resource(kind)}, name, change)
+	_, err := edit(ctx, h.env, untyped{kube.Custom(h.Client).Resource(kind)}, name, change)
 	return absentIsFine(err)
 }
 

@@ -19,7 +19,7 @@ import (
 
 // dnsLabels returns the labels of minato's DNS pods after the switch.
 func (w *Workloads) dnsLabels() labels.Set {
-	all := labels.Set{NameLabel: DNSName, DNSLabel: DNSValue}
+	all := labels.Set{NameLabel: DNSName, model.DNSLabel: model.DNSValue}
 	if d := w.MinatoDNS(); d != nil {
 		return labels.Merge(d.Spec.Template.Labels, all)
 	}
@@ -51,7 +51,7 @@ func checkDNS(c *checker) {
 		}
 	}
 	for _, d := range c.Deployments {
-		if t := &d.Spec.Template; d.Namespace == System && t.Labels[DNSLabel] != DNSValue &&
+		if t := &d.Spec.Template; d.Namespace == System && t.Labels[model.DNSLabel] != model.DNSValue &&
 			containerOf(&t.Spec, "coredns") != nil {
 			c.program(DNS, "CoreDNS", "Deployment "+nameOf(&d), deploymentState(&d))
 			c.add(Differs, DNS, "service", nameOf(&d)+" lacks the label k8s-app=kube-dns, so it is not switched", manual)
@@ -63,7 +63,7 @@ func checkDNS(c *checker) {
 			"set dns.replicas in the chart's values")
 	}
 	for _, d := range c.DaemonSets {
-		if d.Namespace == System && d.Spec.Template.Labels[DNSLabel] == DNSValue {
+		if d.Namespace == System && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue {
 			c.program(DNS, "CoreDNS", "DaemonSet "+nameOf(&d), readiness(&d))
 			c.add(Blocks, DNS, "no-deployment", "the DNS server is a DaemonSet, and only a Deployment is switched", manual)
 		}
@@ -154,14 +154,16 @@ func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 
 // getsQueries reports whether a Deployment has pods that the DNS Service selects.
 func getsQueries(d *appsv1.Deployment) bool {
-	return d != nil && Replicas(d) > 0 && d.Spec.Template.Labels[DNSLabel] == DNSValue
+	return d != nil && Replicas(d) > 0 && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue
 }
 
 // MinatoGetsQueries reports whether minato's DNS pods have the label of the cluster's DNS: from their template, or
 // because they have taken it in the absence of CoreDNS.
 func (c *Cluster) MinatoGetsQueries() bool {
 	return getsQueries(c.MinatoDNS()) || !slices.ContainsFunc(c.CoreDNS(), getsQueries) &&
-		slices.ContainsFunc(c.MinatoPods.podsOf(DNSName), func(p *corev1.Pod) bool { return p.Labels[DNSLabel] == DNSValue })
+		slices.ContainsFunc(c.MinatoPods.podsOf(DNSName), func(p *corev1.Pod) bool {
+			return p.Labels[model.DNSLabel] == model.DNSValue
+		})
 }
 
 // checkCorefile reports the lines that minato does not carry out. Clients would get other answers, so these lines block

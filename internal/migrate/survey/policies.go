@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"minato/internal/model"
 	"minato/internal/text/plural"
 )
 
@@ -35,7 +36,7 @@ func checkPolicies(c *checker) {
 	c.addFor(servers, Blocks, DNS, "policy",
 		"NetworkPolicies allow the traffic of CoreDNS, but not that of minato's pods: %s", advice)
 	waiting := maps.Clone(own)
-	delete(waiting, DNSLabel)
+	delete(waiting, model.DNSLabel)
 	if c.isolated(waiting, networkingv1.PolicyTypeEgress) && !slices.ContainsFunc(c.Policies,
 		func(p networkingv1.NetworkPolicy) bool {
 			return p.Namespace == System && selects(&p.Spec.PodSelector, waiting) && len(p.Spec.Egress) > 0

@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/dataplane/kubeproxy"
+	"minato/internal/model"
 )
 
 // Names and labels by which the programs are known.
@@ -20,8 +21,6 @@ const (
 	NameLabel = "app.kubernetes.io/name"
 	AgentName = "minato-agent"
 	DNSName   = "minato-dns"
-	// DNSLabel with the value DNSValue makes a pod an endpoint of the cluster's DNS Service.
-	DNSLabel, DNSValue = "k8s-app", "kube-dns"
 	// Parked is the nodeName in the template of a DaemonSet that is stopped. No node has this name. Unlike nodeSelector
 	// and affinity, the field is in no manifest, so Helm and kubectl neither reset it nor report a conflict.
 	Parked = "stopped-by-minato-migrate"
@@ -169,7 +168,7 @@ func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, of *corev1
 // CoreDNS returns the Deployments of other programs whose pods have the label of the cluster's DNS.
 func (w *Workloads) CoreDNS() []*appsv1.Deployment {
 	return where(w.Deployments, func(d *appsv1.Deployment) bool {
-		return d.Namespace == System && d.Spec.Template.Labels[DNSLabel] == DNSValue && d.Name != DNSName
+		return d.Namespace == System && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue && d.Name != DNSName
 	})
 }
 
@@ -201,7 +200,7 @@ func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
 func (c *Cluster) DNSServices() []*corev1.Service {
 	return where(c.Services, func(s *corev1.Service) bool {
 		return s.Namespace == System &&
-			(s.Name == DNSValue || s.Spec.Selector[DNSLabel] == DNSValue || SelectsAgents(s)) &&
+			(s.Name == model.DNSValue || s.Spec.Selector[model.DNSLabel] == model.DNSValue || SelectsAgents(s)) &&
 			slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return p.Port == 53 })
 	})
 }

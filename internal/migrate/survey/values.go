@@ -5,6 +5,7 @@ import (
 
 	"minato/internal/inspect/report"
 	"minato/internal/migrate/kubeadm"
+	"minato/internal/model"
 )
 
 // neededValues names the values of the chart that an installation lacks. Helm finds them if it can ask the cluster, but
@@ -28,7 +29,7 @@ func neededValues(c *Cluster) (all []report.Fault) {
 		need("the cluster's domain is "+domain+", and minato's pods assume another one", "clusterDomain="+domain)
 	}
 	if c.MinatoGetsQueries() && !getsQueries(c.MinatoDNS()) {
-		all = append(all, report.Fault{Text: "the DNS pods have taken the label " + DNSLabel + "=" + DNSValue +
+		all = append(all, report.Fault{Text: "the DNS pods have taken the label " + model.DNSSelector +
 			" themselves, so a rollback to an older release would leave the cluster without DNS",
 			Advice: "run `" + Command("switch", []Component{DNS}, nil) + "`, or set dns.serve=true in the chart's values"})
 	}

@@ -175,7 +175,7 @@ func (c *collection) addService(o *corev1.Service) {
 	// Kubespray and RKE2 give the Service another name, but the usual label.
 	name := source.NameOf(o)
 	if name == model.DNSService || c.DNS.Name == "" && name.Namespace == model.DNSService.Namespace &&
-		o.Labels["k8s-app"] == model.DNSService.Name && o.Spec.ClusterIP != corev1.ClusterIPNone {
+		o.Labels[model.DNSLabel] == model.DNSValue && o.Spec.ClusterIP != corev1.ClusterIPNone {
 		c.DNS = name
 	}
 }

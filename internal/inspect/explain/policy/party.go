@@ -242,7 +242,7 @@ func (f *Facts) podAt(a netip.Addr, node string) *model.Pod {
 // usualDNS stands for the DNS pods of a cluster that is not known. They are taken to be those of kubeadm.
 func (f *Facts) usualDNS() party {
 	p := f.somePod("the DNS pods", model.DNSService.Namespace, "")
-	p.Pod.Labels = netpol.Labels{Known: map[string]string{"k8s-app": "kube-dns"}}
+	p.Pod.Labels = netpol.Labels{Known: map[string]string{model.DNSLabel: model.DNSValue}}
 	p.Pod.Ports = []model.Port{{Name: "dns", Protocol: model.UDP, Port: 53},
 		{Name: "dns-tcp", Protocol: model.TCP, Port: 53}}
 	p.Addrs = anyAddr(false)
