@@ -85,7 +85,9 @@ func (c *Cluster) expectNoLoss(t *testing.T, ways []way, change func()) {
 		t.Log(l)
 		rate += l.Rate()
 		if failed := l.Failed(); len(failed) > 0 {
-			t.Errorf("%d new connections to %s failed, such as: %v", len(failed), l.Address, failed[0])
+			t.Errorf("%d new connections from %s to %s failed, such as: %v", len(failed), ways[i].from.NS, l.Address,
+				failed[0])
+			c.logUnanswered(t)
 		}
 		if len(l.Answered()) == 0 {
 			t.Errorf("no new connection to %s was answered", l.Address)
@@ -102,5 +104,14 @@ func (w way) expect(t *testing.T, pod string) {
 	t.Helper()
 	if !strings.HasPrefix(pod, w.service+"-") {
 		t.Errorf("%s was answered by %q, want a pod of %s", w.address, pod, w.service)
+	}
+}
+
+// logUnanswered shows how the nodes have translated connections that got no answer. They remember it for two minutes.
+func (c *Cluster) logUnanswered(t *testing.T) {
+	t.Helper()
+	for _, n := range c.Nodes {
+		flows, err := n.Try("sh", "-c", "grep -E 'SYN_(SENT|RECV)' /proc/net/nf_conntrack | head -n 20")
+		t.Log("unanswered on ", n.Name, ":\n", flows, err)
 	}
 }

@@ -30,8 +30,8 @@ func TestDayTwo(t *testing.T) {
 		"warn +pods .*health checks of a load balancer is in use")
 	c.minato(t, "migrate", "cluster", "--switch=proxy,dns")
 
-	admin.expect("status", 0, "agents on 2 nodes", "minato-agent-.* yes .* ok$", "minato-dns-.* yes .* ok$",
-		"minato-ingress-.* yes .* ok$", exposed+" +minato-system/minato-ingress +node")
+	admin.expect("status", 0, "agents on 2 nodes", "minato-agent-.* - .* ok$", "minato-controller-.* yes .* ok$",
+		"minato-dns-.* yes .* ok$", "minato-ingress-.* yes .* ok$", exposed+" +minato-system/minato-ingress +node")
 	c.Outside.Eventually(t, "curl", "-sf", "-m", "2", exposed)
 	announcer := c.announcer(t).Name
 	admin.expect("status", 0, exposed+" +minato-system/minato-ingress +"+announcer+"$")
@@ -78,7 +78,7 @@ func TestDayTwo(t *testing.T) {
 		c.Kubectl(t, strings.Fields(line)[1:]...)
 	}
 	c.Kubectl(t, "delete", "clusterrolebinding", "user")
-	user.expect("status", 0, "minato-agent-.* yes .* ok$", "not checked: namespace kube-system")
+	user.expect("status", 0, "minato-controller-.* yes .* ok$", "not checked: namespace kube-system")
 	user.expect("diff", 0)
 
 	t.Log("an agent of " + release)
