@@ -81,6 +81,9 @@ func (r *Refusals) record(request *http.Request, response *http.Response, err er
 	switch {
 	case response.StatusCode != http.StatusForbidden:
 		delete(r.forbidden, verb+at)
+		if request.URL.Query().Get("sendInitialEvents") == "true" { // a reflector then never lists again
+			delete(r.forbidden, "list "+at)
+		}
 	case isCollection(at):
 		if r.forbidden == nil {
 			r.forbidden = map[string]string{}
