@@ -6,10 +6,13 @@ metadata: {name: minato-agent-gateways}
 spec:
   failurePolicy: Fail
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
-    - {apiGroups: [""], apiVersions: ["*"], resources: [services], operations: [CREATE, UPDATE, DELETE]}
-    - {apiGroups: [discovery.k8s.io], apiVersions: ["*"], resources: [endpointslices], operations: [CREATE, UPDATE, DELETE]}
-    - {apiGroups: [gateway.networking.k8s.io], apiVersions: ["*"], resources: [gatewayclasses, gatewayclasses/status], operations: [CREATE, UPDATE]}
+    - {apiGroups: [""], apiVersions: ["*"], resources: [services], operations: [CREATE, UPDATE, DELETE], scope: "*"}
+    - {apiGroups: [discovery.k8s.io], apiVersions: ["*"], resources: [endpointslices], operations: [CREATE, UPDATE, DELETE], scope: "*"}
+    - {apiGroups: [gateway.networking.k8s.io], apiVersions: ["*"], resources: [gatewayclasses, gatewayclasses/status], operations: [CREATE, UPDATE], scope: "*"}
   matchConditions:
   - name: account
     expression: request.userInfo.username == 'system:serviceaccount:kube-system:minato-agent'

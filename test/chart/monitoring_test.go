@@ -61,3 +61,12 @@ func TestMonitorsOpenTheMetricsAndHaveTheLabelsOfPrometheus(t *testing.T) {
 		t.Errorf("the agents have %s", config)
 	}
 }
+
+func TestHelmTakesOverTheSettingThatTheMonitorsHaveMade(t *testing.T) {
+	applied := []string{configMap("minato-system/minato-agent", "agent.yaml", "metrics-address: 0.0.0.0")}
+	for values, refused := range map[string]bool{"monitoring: {monitors: true}": false, "": true} {
+		if _, err := (installation{values: values, cluster: applied}).files(t); (err != nil) != refused {
+			t.Errorf("with the values %q: %v", values, err)
+		}
+	}
+}

@@ -100,7 +100,7 @@ func (c operated) tools() map[string]tool {
 						return strings.Contains(document, "\nkind: Lease")
 					}), "\n---\n")
 				}
-				c.Kubectl(t, verb, "--filename="+c.write(t, "rendered.yaml", text))
+				c.Kubectl(t, append(strings.Fields(verb), "--filename="+c.write(t, "rendered.yaml", text))...)
 			}
 		}
 	}
@@ -110,7 +110,8 @@ func (c operated) tools() map[string]tool {
 			helm("helm", "uninstall", "minato", namespace)},
 		"helm3": {"helm3", helm("helm3", "install", c.today()...), helm("helm3", "upgrade", c.today("--force")...),
 			helm("helm3", "uninstall", "minato", namespace)},
-		"template": {"", rendered("apply"), rendered("apply", "replace"), rendered("delete")},
+		"template": {"", rendered("apply"), rendered("apply", "apply --server-side --field-manager=other", "replace"),
+			rendered("delete")},
 		"update": {"helm", func(t *testing.T) {
 			_, source := c.pushRelease(t, "367e34e2")
 			c.Kubectl(t, "apply", "--filename="+source+"/deploy/crds.yaml")

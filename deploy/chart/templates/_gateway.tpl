@@ -21,10 +21,13 @@ metadata: {name: {{ $name }}}
 spec:
   failurePolicy: Fail
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
-    - {apiGroups: [""], apiVersions: ["*"], resources: [services], operations: [CREATE, UPDATE, DELETE]}
-    - {apiGroups: [discovery.k8s.io], apiVersions: ["*"], resources: [endpointslices], operations: [CREATE, UPDATE, DELETE]}
-    - {apiGroups: [gateway.networking.k8s.io], apiVersions: ["*"], resources: [gatewayclasses, gatewayclasses/status], operations: [CREATE, UPDATE]}
+    - {apiGroups: [""], apiVersions: ["*"], resources: [services], operations: [CREATE, UPDATE, DELETE], scope: "*"}
+    - {apiGroups: [discovery.k8s.io], apiVersions: ["*"], resources: [endpointslices], operations: [CREATE, UPDATE, DELETE], scope: "*"}
+    - {apiGroups: [gateway.networking.k8s.io], apiVersions: ["*"], resources: [gatewayclasses, gatewayclasses/status], operations: [CREATE, UPDATE], scope: "*"}
   matchConditions:
   - name: account
     expression: request.userInfo.username == 'system:serviceaccount:{{ .root.Release.Namespace }}:{{ .account }}'

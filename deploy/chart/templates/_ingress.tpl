@@ -74,9 +74,11 @@ metadata: {name: {{ .name }}-in-use}
 spec:
   failurePolicy: Fail
   matchConstraints:
+    matchPolicy: Equivalent
+    namespaceSelector: {}
     objectSelector: {matchExpressions: [{key: {{ $label }}, operator: Exists}]}
     resourceRules:
-    - {apiGroups: [""], apiVersions: ["*"], resources: [services, configmaps, namespaces], operations: [DELETE]}
+    - {apiGroups: [""], apiVersions: ["*"], resources: [services, configmaps, namespaces], operations: [DELETE], scope: "*"}
   validations:
   - expression: "false"
     message: minato needs this object for the Ingresses of class {{ .class }}; to delete it anyway, remove its label {{ $label }}

@@ -1,6 +1,9 @@
 {{/*
 Parts that the workloads share. Each takes root, and the values of its workload. `helm upgrade --reuse-values` leaves
 out the defaults of newer values, so any of those may be missing.
+
+Server-side apply compares some fields as a whole, such as fieldRef and matchConstraints. The chart spells out their
+defaults, because otherwise they would conflict with the same object from another tool.
 */}}
 
 {{- define "minato.image" -}}
@@ -8,11 +11,14 @@ out the defaults of newer values, so any of those may be missing.
 image: {{ .root.Values.image.repository }}:{{ ternary (int64 $tag) $tag (kindIs "float64" $tag) }}
 imagePullPolicy: {{ .root.Values.image.pullPolicy }}
 env:
-- {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
-- {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-- {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-- {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
+- {name: NODE_NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: spec.nodeName}}}
+- {name: POD_NAME, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}}
+- {name: POD_NAMESPACE, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}}
+- {name: POD_IPS, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIPs}}}
 {{- range .values.env }}
+{{- if has .name (list "NODE_NAME" "POD_NAME" "POD_NAMESPACE" "POD_IPS") }}
+  {{- fail (printf "env has %s, which the chart sets itself" .name) }}
+{{- end }}
 - {{ toJson . }}
 {{- end }}
 {{- end -}}
@@ -20,7 +26,7 @@ env:
 {{/* The metadata of pods with the labels .labels. They restart when the text .config changes. */}}
 {{- define "minato.podMetadata" -}}
 {{- range $key, $value := .values.podLabels -}}
-  {{- if or (and (hasKey $.labels $key) (ne $value (index $.labels $key))) (and (eq $key "k8s-app") (eq $value "kube-dns")) -}}
+  {{- if or (and (hasKey $.labels $key) (ne $value (index $.labels $key))) (and (eq $key "k8s-app") (or (eq $value "kube-dns") (has "minato-dns" (values $.labels)))) -}}
     {{- fail (printf "podLabels has %s, which the chart sets itself; to give the DNS pods queries, set dns.serve" $key) -}}
   {{- end -}}
 {{- end -}}
@@ -84,6 +90,10 @@ namespace, priority, spread for what happens if the pods cannot be spread, and p
 {{- $scaling := .values.autoscaling | default dict -}}
 {{- if and $scaling.enabled (gt (int ($scaling.minReplicas | default 2)) (int ($scaling.maxReplicas | default 10))) -}}
   {{- fail (printf "the autoscaling of %s has more minReplicas than maxReplicas" .name) -}}
+{{- end -}}
+{{- if and $scaling.enabled (not (or (dig "requests" "cpu" "" (.values.resources | default dict))
+      (dig "limits" "cpu" "" (.values.resources | default dict)))) -}}
+  {{- fail (printf "the autoscaling of %s needs resources.requests.cpu" .name) -}}
 {{- end -}}
 {{- if and $everyNode (or $scaling.enabled .values.topologySpreadConstraints) -}}
   {{- fail (printf "%s is a DaemonSet, which can have neither autoscaling nor topologySpreadConstraints" .name) -}}

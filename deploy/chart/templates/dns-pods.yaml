@@ -29,7 +29,10 @@ metadata: {name: minato-dns-label}
 spec:
   failurePolicy: Fail
   matchConstraints:
-    resourceRules: [{apiGroups: [""], apiVersions: ["*"], resources: [pods], operations: [UPDATE]}]
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
+    resourceRules: [{apiGroups: [""], apiVersions: ["*"], resources: [pods], operations: [UPDATE], scope: "*"}]
   matchConditions:
   - {name: account, expression: "request.userInfo.username == 'system:serviceaccount:kube-system:minato-dns'"}
   variables:

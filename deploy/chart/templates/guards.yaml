@@ -43,8 +43,9 @@
 {{- $installed := lookup "v1" "ConfigMap" $namespace "minato-agent" -}}
 {{- if and $installed (not (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $installed)) -}}
   {{- $config := include "minato.agentConfig" . | fromYaml -}}
-  {{- range $key, $_ := omit (include "minato.installedConfig" . | fromYaml) "components" -}}
-    {{- if not (hasKey (ternary $config ($.Values.agent.config | default dict) (eq $key "api-server")) $key) -}}
+  {{- range $key, $value := omit (include "minato.installedConfig" . | fromYaml) "components" -}}
+    {{- if not (or (hasKey (ternary $config ($.Values.agent.config | default dict) (eq $key "api-server")) $key)
+          (deepEqual $value (get $config $key))) -}}
       {{- fail (printf "the ConfigMap %s/minato-agent has the setting %s, which would be lost; copy it to the value agent.config" $namespace $key) -}}
     {{- end -}}
   {{- end -}}

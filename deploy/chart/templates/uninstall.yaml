@@ -16,9 +16,11 @@ metadata: {name: minato-uninstall}
 spec:
   failurePolicy: Fail
   matchConstraints:
+    matchPolicy: Equivalent
+    objectSelector: {}
     namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
     resourceRules:
-    - {apiGroups: [""], apiVersions: ["*"], resources: [configmaps], resourceNames: [minato-uninstall], operations: [DELETE]}
+    - {apiGroups: [""], apiVersions: ["*"], resources: [configmaps], resourceNames: [minato-uninstall], operations: [DELETE], scope: "*"}
   validations:
   - expression: "false"
     message: >-
