@@ -38,6 +38,7 @@ func TestAlerts(t *testing.T) {
 	pool := "kubectl apply -f " + c.edit(t, readFile(t, "testdata/pool.yaml"), "ADDRESS", c.address)
 	const own, pools = "kubectl -n minato-system ", "kubectl -n metallb-system "
 	const dns = `kubectl -n kube-system patch service kube-dns -p '{"spec":{"selector":{"typo":%s}}}'`
+	const front = own + `patch service minato-ingress -p '{"spec":{"selector":{"typo":%s}}}'`
 	const corefile = `kubectl -n kube-system patch configmap coredns ` +
 		`-p '{"data":{"Corefile":".:53 {\nkubernetes cluster.local%s"}}'`
 	const secure = "kubectl label namespace minato-system pod-security.kubernetes.io/enforce"
@@ -54,6 +55,7 @@ func TestAlerts(t *testing.T) {
 			"violates PodSecurity", "JobNotServed"},
 		{own + "scale deployment minato-ingress --replicas=0", own + "scale deployment minato-ingress --replicas=2",
 			"no proxy is ready", "JobNotServed"},
+		{fmt.Sprintf(front, `"x"`), fmt.Sprintf(front, "null"), "does not select the pods", "IngressUnreachable"},
 		{own + "scale deployment minato-controller --replicas=0", own + "scale deployment minato-controller --replicas=1",
 			"no pod of minato-controller is ready", "NoAllocator"},
 		{pools + "delete l2advertisement default", pool, "no node announces " + c.address, "AddressUnannounced"},

@@ -8,6 +8,12 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "The Service kube-dns is missing or has no endpoint, so nobody answers queries. Run `minato doctor`."
+  - alert: MinatoIngressUnreachable
+    expr: max by (class) (minato_ingress_service_endpoints) == 0
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: "The Service of class {{ $labels.class }} is missing or has no endpoint. Run `minato doctor`."
   - alert: MinatoAgentMissing
     expr: max by (node) (minato_agent_missing) == 1
     for: 5m

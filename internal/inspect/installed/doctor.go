@@ -79,6 +79,9 @@ func (f *findings) checkServed(s Status) {
 				j.Name+": "+cmp.Or(strings.Join(j.ServedBy, ", "), strings.TrimPrefix(j.State(), "ok; ")))
 		}
 	}
+	for _, doubt := range s.doubts {
+		f.add("jobs", checklist.Warn, doubt.Advice, doubt.Text)
+	}
 	for _, fault := range s.faults {
 		f.add("workloads", checklist.Fail, fault.Advice, fault.Text)
 	}

@@ -31,7 +31,7 @@ type Status struct {
 
 	// These are parts of Problems and Warnings.
 	duplicates, leaderless []string
-	faults, hints          []report.Fault
+	faults, hints, doubts  []report.Fault
 }
 
 // PodStatus is the state of one pod.
@@ -119,7 +119,7 @@ func (s *Status) addOverview(o report.Overview) {
 		}
 	}
 	o.AddAddresses(s.Addresses, allocation)
-	s.Jobs, s.faults, s.hints = o.Jobs, o.Faults, o.Hints
+	s.Jobs, s.faults, s.hints, s.doubts = o.Jobs, o.Faults, o.Hints, o.Warnings
 	for _, j := range s.Jobs {
 		for _, f := range j.Outages {
 			s.Problems = append(s.Problems, j.Name+": "+f.Text)

@@ -17,6 +17,7 @@ type Overview struct {
 	Jobs      []Job   // Proxy, DNS, LoadBalancer and Ingress
 	Faults    []Fault // of minato's workloads that no pod shows, because it could not be created
 	Hints     []Fault // values that the installation still needs
+	Warnings  []Fault // about jobs that may be needed
 	// Routed says that the pod network advertises load balancer addresses, so they need no advertisement of minato.
 	Routed bool
 }

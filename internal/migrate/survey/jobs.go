@@ -3,15 +3,12 @@ package survey
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/kubernetes"
@@ -38,7 +35,7 @@ func Overview(ctx context.Context, client kubernetes.Interface) (report.Overview
 
 func overviewOf(c *Cluster) report.Overview {
 	o := report.Overview{Installed: len(c.Agents())+len(ownDeployments(c)) > 0, Hints: neededValues(c),
-		Routed: podNetworkRoutes(c)}
+		Routed: podNetworkRoutes(c), Warnings: withoutPool(c)}
 	for _, judge := range []func(*Cluster, *report.Job){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
 		j := report.Job{ServedBy: []string{}}
 		if judge(c, &j); !c.knowsAll() { // the server may be among the objects that were not read
@@ -143,13 +140,16 @@ func judgeDNS(c *Cluster, j *report.Job) {
 		}
 		if !served && (c.Distribution() != GKE || c.MinatoGetsQueries()) { // Cloud DNS needs no pods
 			j.Fail("Service "+nameOf(s)+" has no ready endpoint, so nobody answers queries; it selects {"+
-				labels.Set(s.Spec.Selector).String()+"}", dnsAdvice(c))
+				labels.Set(s.Spec.Selector).String()+"}", dnsAdvice(c, s))
 		}
 	}
 	slices.Sort(j.ServedBy)
 }
 
-func dnsAdvice(c *Cluster) string {
+func dnsAdvice(c *Cluster, s *corev1.Service) string {
+	if c.MinatoGetsQueries() && c.missesMinato(s) != "" { // a switch would refuse to run
+		return "give it the selector " + model.DNSSelector + " and the targetPort 53"
+	}
 	if d := c.MinatoDNS(); d != nil && hasReadyPod(d) {
 		return "the pods of minato-dns are ready; give them the queries with `" + Command("switch", []Component{DNS},
 			nil) + "`"
@@ -173,10 +173,7 @@ func dnsProgram(c *Cluster, target *corev1.ObjectReference) string {
 // judgeBalancer needs a program only if there are pools and Services for them. Without pools, a cloud may do the job.
 func judgeBalancer(c *Cluster, j *report.Job) {
 	j.Name = report.LoadBalancer
-	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
-	j.Needed = c.hasPools() && slices.ContainsFunc(c.Services, func(o corev1.Service) bool {
-		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && balancing.Serves(&source.Service(&o).Service)
-	})
+	j.Needed = c.hasPools() && len(balanced(c)) > 0
 	ready := func(d *appsv1.DaemonSet) bool { return !Stopped(d) && d.Status.NumberReady > 0 }
 	yields := slices.ContainsFunc(c.speakers(), c.yieldsTo)
 	if slices.ContainsFunc(c.speakers(), ready) {
@@ -196,6 +193,32 @@ func judgeBalancer(c *Cluster, j *report.Job) {
 	}
 }
 
+// balanced returns the Services of type LoadBalancer that have the class of the agents.
+func balanced(c *Cluster) []*corev1.Service {
+	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
+	return where(c.Services, func(o *corev1.Service) bool {
+		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && balancing.Serves(&source.Service(o).Service)
+	})
+}
+
+// withoutPool warns of Services that wait for a pool. That is no outage, because a new installation has none either.
+func withoutPool(c *Cluster) []report.Fault {
+	if c.hasPools() || !c.AgentsBalance() || !c.knowsAll() {
+		return nil
+	}
+	var waiting []string
+	for _, s := range balanced(c) {
+		if len(s.Status.LoadBalancer.Ingress) == 0 {
+			waiting = append(waiting, nameOf(s))
+		}
+	}
+	if len(waiting) == 0 {
+		return nil
+	}
+	return []report.Fault{{Text: "there is no address pool, so these load balancers have no address: " + Some(waiting),
+		Advice: "create an IPAddressPool in namespace " + c.PoolNamespace() + "; see docs/guides/loadbalancer.md"}}
+}
+
 // podNetworkRoutes reports whether Calico or kube-router is set up to advertise load balancer addresses.
 func podNetworkRoutes(c *Cluster) bool {
 	return slices.ContainsFunc(c.Custom[calicoBGP], func(o unstructured.Unstructured) bool {
@@ -205,89 +228,4 @@ func podNetworkRoutes(c *Cluster) bool {
 		on, _ := Flag(containerOf(&d.Spec.Template.Spec, "kube-router"), "advertise-loadbalancer-ip")
 		return on == "true"
 	})
-}
-
-// judgeIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
-func judgeIngress(c *Cluster, j *report.Job) {
-	j.Name = report.Ingress
-	ready := readyClasses(c)
-	for _, class := range usedClasses(c) {
-		programs, known := ready[class]
-		for _, name := range programs {
-			j.Serve(name)
-		}
-		if j.Needed = true; known && len(programs) == 0 {
-			j.Fail(fmt.Sprintf("class %s has Ingresses or Gateways, but no proxy is ready for it", class),
-				"`kubectl describe` of its pods says why; minato serves the classes in ingress.classes of the chart's values")
-		}
-	}
-	slices.Sort(j.ServedBy)
-}
-
-// usedClasses lists the classes of all Ingresses, and of minato's Gateways.
-func usedClasses(c *Cluster) []string {
-	byDefault := first(c.Classes, func(o *networkingv1.IngressClass) bool {
-		return o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
-	})
-	used := map[string]bool{}
-	for i := range c.Ingresses {
-		if class := source.ClassOf(&c.Ingresses[i]); class == "" && byDefault != nil {
-			used[byDefault.Name] = true
-		} else {
-			used[class] = true
-		}
-	}
-	for _, s := range c.Services {
-		if s.Labels["app.kubernetes.io/managed-by"] == model.GatewayManager {
-			used[s.Labels["gateway.networking.k8s.io/gateway-class-name"]] = true
-		}
-	}
-	return slices.Sorted(maps.Keys(used))
-}
-
-// readyClasses returns the programs that are ready for each class whose programs are known.
-func readyClasses(c *Cluster) map[string][]string {
-	all := map[string][]string{}
-	add := func(class, program string, ready bool) {
-		programs := all[class]
-		if ready {
-			programs = append(programs, program)
-		}
-		all[class] = programs
-	}
-	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
-		return !slices.Contains(c.Components(d), Ingress)
-	})
-	agentsReady := slices.ContainsFunc(agents, func(d *appsv1.DaemonSet) bool {
-		return !Stopped(d) && d.Status.NumberReady > 0
-	})
-	controllers := c.controllers()
-	for _, o := range c.Classes {
-		if o.Spec.Controller == source.IngressController {
-			add(o.Name, AgentName, agentsReady)
-		}
-		for _, old := range controllers {
-			if o.Spec.Controller == cmp.Or(old.Flags.Value("controller-class"), "k8s.io/ingress-nginx") {
-				add(o.Name, "ingress-nginx", old.ready)
-			}
-		}
-	}
-	for _, d := range agents {
-		for _, class := range c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOver() {
-			add(class, AgentName, agentsReady)
-		}
-	}
-	pending := map[string]bool{} // the pods get no clients yet
-	for _, t := range c.TakeOvers() {
-		pending[t.Class] = t.pending() && !t.Moved()
-	}
-	for _, d := range c.ingressDeployments() {
-		own := d.Spec.Template.Labels[classLabel]
-		for _, class := range append(c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec).TakenOver(), own) {
-			if !pending[own] {
-				add(class, ingressName, hasReadyPod(d))
-			}
-		}
-	}
-	return all
 }

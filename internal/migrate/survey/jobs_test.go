@@ -29,8 +29,12 @@ func TestWhoServesEachJob(t *testing.T) {
 	proxies := func(kind, status string) string {
 		return object("apps/v1", kind, "minato-system", "minato-ingress",
 			"status: {"+status+"}, spec: {template: {metadata: "+
-				"{labels: {app.kubernetes.io/name: minato-ingress, minato.io/class: minato}}, spec: {containers: [{}]}}}")
+				"{labels: {app.kubernetes.io/name: minato-ingress, minato.io/class: minato}}, spec: {containers: "+
+				"[{args: [--ingress-service=minato-system/front]}]}}}")
 	}
+	front := object("v1", "Service", "minato-system", "front", "spec: {selector: {minato.io/class: minato}}")
+	serving := proxies("Deployment", "readyReplicas: 1")
+	const unreached = "proxy[kube-proxy] dns[CoreDNS] loadbalancer[] ingress[minato-ingress]!"
 	// balanced has a Service with an address, its pool and a peer, and no MetalLB.
 	_, balanced, _ := strings.Cut(surveytest.MetalLB, "caBundle: abcd}}}}}")
 	const balancers = "components: loadbalancer"
@@ -57,6 +61,11 @@ func TestWhoServesEachJob(t *testing.T) {
 			want: "proxy[kube-proxy] dns[]! loadbalancer[] ingress[]"},
 		"Cloud DNS needs no pods": {want: "proxy[kube-proxy] dns[] loadbalancer[] ingress[]",
 			replace: []string{"ready: true", "ready: false", "kubeletVersion: v1.34.3", "kubeletVersion: v1.34.3-gke.1"}},
+		"DNS selects other pods after the switch": {want: "proxy[kube-proxy] dns[]! loadbalancer[] ingress[]",
+			replace: []string{"ready: true", "ready: false", "selector: {k8s-app: kube-dns}", "selector: {k8s-app: typo}"},
+			more: object("apps/v1", "Deployment", "kube-system", "minato-dns", "status: {readyReplicas: 1}, spec: {template: "+
+				"{metadata: {labels: {k8s-app: kube-dns}}, spec: {containers: [{}]}}}"),
+			words: "give it the selector k8s-app=kube-dns"},
 		"minato answers": {replace: []string{"{a: b}", "{app.kubernetes.io/name: minato-dns}"},
 			want: "proxy[kube-proxy] dns[minato-dns] loadbalancer[] ingress[]"},
 
@@ -87,7 +96,14 @@ func TestWhoServesEachJob(t *testing.T) {
 				"spec: {type: LoadBalancer, clusterIP: 10.96.0.81}"),
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent]! ingress[]"},
 
-		"Ingress pods": {more: ingress + proxies("Deployment", "readyReplicas: 1"),
+		"the Service of the proxies is gone": {more: ingress + serving, want: unreached, words: "front is missing"},
+		"it selects other pods": {more: ingress + serving + front, want: unreached, words: "does not select the pods",
+			replace: []string{"selector: {minato.io/class: minato}", "selector: {a: b}"}},
+		"host ports need no Service": {more: ingress + serving, want: strings.TrimSuffix(unreached, "!"),
+			replace: []string{"args: [--ingress-service", "args: [--ingress-host-ports, --ingress-service"}},
+		"the IngressClass is gone": {more: strings.TrimPrefix(ingress, class) + serving + front, want: unreached,
+			words: "IngressClass minato is missing"},
+		"Ingress pods": {more: ingress + serving + front,
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[] ingress[minato-ingress]"},
 		"no Ingress pod is ready": {more: ingress + proxies("Deployment", ""), words: "class minato has Ingresses",
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[] ingress[]!"},
@@ -137,6 +153,19 @@ func TestAnAccountThatReadsTooLittleReportsNoOutage(t *testing.T) {
 		o, err := survey.Overview(t.Context(), kube.WithCustom(api, custom))
 		if outages := o.Job(report.DNS).Outages; apierrors.IsForbidden(err) != restricted || len(outages) > 0 == restricted {
 			t.Errorf("restricted: %t; got the outages %v, and the error %v", restricted, outages, err)
+		}
+	}
+}
+
+func TestLoadBalancersWithoutAPoolAreAWarning(t *testing.T) {
+	pending := object("v1", "Service", "shop", "new", "spec: {type: LoadBalancer}")
+	for more, want := range map[string]bool{
+		pending: false, agents("components: loadbalancer"): false, agents("components: loadbalancer") + pending: true,
+		agents("components: loadbalancer") + pending + surveytest.MetalLB: false,
+	} {
+		o, err := survey.Overview(t.Context(), kube.WithCustom(surveytest.Fake(t, kubeadmCluster(t)+more)))
+		if err != nil || strings.Contains(fmt.Sprint(o.Warnings), "no address: shop/new") != want {
+			t.Errorf("got the warnings %v and the error %v for%s", o.Warnings, err, more)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package podcontrol
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -31,6 +32,10 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 	r, s, g := p.report(), p.Node.Snapshot(), gauges(out)
 	g.health(r, p.Class)
 	g.dns(s)
+	if p.Front != (model.ServiceName{}) && s.Complete {
+		g.set("minato_ingress_service_endpoints", "Endpoints of the Service in front of the pods of a class.",
+			serving(s.Service(p.Front), model.TCP), "class", p.Class)
+	}
 	g.addresses(r)
 	if r.Leader && (r.Does(report.Controller) || r.Does(report.Proxy) || r.Does(report.LoadBalancer)) {
 		g.agents(s)
@@ -90,21 +95,30 @@ func (g gauges) health(r report.Pod, class string) {
 
 // dns counts the servers of the cluster's DNS, whichever program they run. RKE2 has another name for their Service.
 func (g gauges) dns(s *model.Snapshot) {
-	svc, serving := s.Service(model.DNSService), 0
+	svc := s.Service(model.DNSService)
 	for other := range s.ServicesIn(model.DNSService.Namespace) {
 		if svc == nil && slices.ContainsFunc(other.Frontends, func(f model.Frontend) bool { return f.Addr.Port() == 53 }) {
 			svc = other
 		}
 	}
-	if svc == nil || !s.Complete {
-		return
+	if svc != nil && s.Complete {
+		g.set("minato_dns_service_endpoints", "Endpoints of the cluster's DNS Service that answer queries.",
+			serving(svc, model.UDP))
 	}
+}
+
+// serving counts the addresses that answer for a Service, which may be nil.
+func serving(svc *model.Service, protocol model.Protocol) float64 {
+	if svc == nil {
+		return 0
+	}
+	all := map[netip.Addr]bool{}
 	for b := range svc.AllBackends() {
-		if b.Protocol == model.UDP && (b.Ready || b.Serving) {
-			serving++
+		if b.Protocol == protocol && (b.Ready || b.Serving) {
+			all[b.Addr.Addr()] = true
 		}
 	}
-	g.set("minato_dns_service_endpoints", "Endpoints of the cluster's DNS Service that answer queries.", float64(serving))
+	return float64(len(all))
 }
 
 // agents goes by the API, because agents cannot be scraped while kube-proxy has their port.

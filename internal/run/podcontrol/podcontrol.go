@@ -28,9 +28,10 @@ import (
 // Process is what the answers are made of. Any field may be left out, but Board and Leading are needed with Node.
 type Process struct {
 	Jobs     []string
-	Class    string       // of the Ingresses that it serves
-	Standby  bool         // see report.Pod
-	Ready    func() error // says what the process has not read yet
+	Class    string            // of the Ingresses that it serves
+	Front    model.ServiceName // by which alone clients reach its Ingresses
+	Standby  bool              // see report.Pod
+	Ready    func() error      // says what the process has not read yet
 	Refusals *kube.Refusals
 
 	Node       *node.Node // nil while the process does not serve
