@@ -34,7 +34,7 @@ spec:
   template:
     metadata:
       labels: {"app.kubernetes.io/name":"minato-agent"}
-      annotations: {"minato.io/config":"5a260e46e9ea6b3cfed780b43ff105532fe05a3f81ca7c33076eb2172402ec9a"}
+      annotations: {"minato.io/config":"24d6f37dae0aaa94cec137bfe1add3cac55e0e71b6c8a8408663a2e5be053a2f"}
     spec:
       serviceAccountName: minato-agent
       hostNetwork: true

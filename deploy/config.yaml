@@ -1,5 +1,5 @@
 # Written by `make manifests` from the chart.
-# Each key of agent.yaml is a flag of minato-agent; docs/agent.md lists them. After a change by hand:
+# Each key of agent.yaml is a flag of minato-agent; docs/reference/agent.md lists them. After a change by hand:
 #
 #	kubectl -n kube-system rollout restart daemonset minato-agent
 apiVersion: v1

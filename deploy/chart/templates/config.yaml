@@ -1,6 +1,6 @@
 {{- if .Values.agent.components -}}
 {{- $config := include "minato.agentConfig" . | fromYaml -}}
-# Each key of agent.yaml is a flag of minato-agent; docs/agent.md lists them. After a change by hand:
+# Each key of agent.yaml is a flag of minato-agent; docs/reference/agent.md lists them. After a change by hand:
 #
 #	kubectl -n {{ .Release.Namespace }} rollout restart daemonset minato-agent
 apiVersion: v1

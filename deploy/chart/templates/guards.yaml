@@ -7,7 +7,7 @@
 {{- with lookup "rbac.authorization.k8s.io/v1" "ClusterRoleBinding" "" "minato-proxy" -}}
   {{- range .subjects -}}
     {{- if and $.Values.agent.components (eq .name "minato-agent") (ne .namespace $namespace) -}}
-      {{- fail (printf "minato-agent is already installed in namespace %s; use that namespace (see docs/install.md)" .namespace) -}}
+      {{- fail (printf "minato-agent is already installed in namespace %s; use that namespace (see docs/start/install.md)" .namespace) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

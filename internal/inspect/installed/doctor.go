@@ -152,7 +152,7 @@ func (f *findings) checkJobs(s Status) {
 				model.HeartbeatPort), unheard(s.Pods)...)
 	case agents > 1 && agents <= mostHeartbeats:
 		f.add("heartbeats", checklist.Warn,
-			"with up to 100 nodes, create the Secret minato-heartbeat; see docs/loadbalancer.md",
+			"with up to 100 nodes, create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",
 			"the agents send none, so traffic leaves a failed node only when it becomes NotReady")
 	}
 	for _, a := range s.Addresses {

@@ -124,7 +124,7 @@ func (s *successor) checkNodes(c *ControllerCheck) {
 	if s.usesHostPorts() {
 		report = c.differf
 		c.hintf(`minato's pods can start only on nodes where ingress-nginx has left the host ports; see "Host ports" in ` +
-			"docs/migrate.md")
+			"docs/migrate/ingress-nginx.md")
 	}
 	ports := s.HostPorts
 	if s.HostNetwork {

@@ -36,7 +36,7 @@ func planBalancer(m *mover) (plan, error) {
 		return plan{}, fmt.Errorf("MetalLB is not installed in namespace %s, where the agents look for it", c.PoolNamespace())
 	case m.Direction == Switch && !c.AgentsBalance():
 		return plan{}, errors.New("no agents run with the component loadbalancer; install minato with it as in " +
-			"docs/install.md, or after a revert run `minato migrate cluster --switch proxy` first")
+			"docs/start/install.md, or after a revert run `minato migrate cluster --switch proxy` first")
 	case c.Balancing == nil:
 		return plan{}, errors.Join(append(c.Unread, errors.New("MetalLB's configuration cannot be read"))...)
 	}

@@ -35,7 +35,7 @@ func (m *mover) planDNS() (plan, error) {
 	case m.Direction == Switch &&
 		(d.own == nil || survey.Replicas(d.own) == 0 && d.own.Annotations[beforeAnnotation] == ""):
 		return p, errors.New("minato's DNS pods are not installed (Deployment kube-system/minato-dns); " +
-			"install them as in docs/install.md")
+			"install them as in docs/start/install.md")
 	case m.Direction == Revert && len(d.coreDNS) == 0:
 		return p, errors.New("kube-system has no Deployment of CoreDNS to go back to; install it, " +
 			"on kubeadm with `kubeadm init phase addon coredns`")

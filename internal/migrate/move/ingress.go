@@ -65,7 +65,7 @@ func planIngress(m *mover, class string) (plan, error) {
 			"or correct take-over-configmap", class)
 	case len(all[at].Services) == 0:
 		return plan{}, fmt.Errorf(`the ingress-nginx of class %q has no Service for clients; see "Host ports" in `+
-			"docs/migrate.md", class)
+			"docs/migrate/ingress-nginx.md", class)
 	}
 	i := ingress{deployments{m}, all[at]}
 	old, own := nginxPods{i}, minatoPods{i}

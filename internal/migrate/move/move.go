@@ -1,5 +1,5 @@
 // Package move switches the components of a cluster from kube-proxy, CoreDNS, MetalLB and ingress-nginx to minato, and
-// back. See docs/migrate.md.
+// back. See docs/migrate/README.md.
 //
 // A move starts the new program before it stops the old one, so every state on the way has one that works. Only a BGP
 // session has to end first, while other nodes keep the routes. Each step describes a state and can be repeated. An
@@ -118,7 +118,7 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	if m.Direction == Revert && slices.Contains(order, survey.Proxy) && len(m.cluster.Agents()) > 0 {
 		m.say("note: load balancer addresses and Ingresses that minato serves stop working when you uninstall it, " +
-			`although kubectl goes on showing the addresses; see "Go back" in docs/install.md`)
+			`although kubectl goes on showing the addresses; see "Go back" in docs/start/install.md`)
 	}
 	return nil
 }

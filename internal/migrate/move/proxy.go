@@ -60,7 +60,7 @@ func (m *mover) checkProxy(agents *proxy) error {
 	if m.Direction == Switch {
 		switch {
 		case len(c.Agents()) == 0:
-			return errors.New("minato-agent is not installed; install it as in docs/install.md")
+			return errors.New("minato-agent is not installed; install it as in docs/start/install.md")
 		case len(agents.sets) == 0:
 			return errors.New("the agents run without the component proxy; add it to their components")
 		}

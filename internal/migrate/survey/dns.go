@@ -39,7 +39,7 @@ func deploymentState(d *appsv1.Deployment) string {
 }
 
 func checkDNS(c *checker) {
-	const manual = "see \"Move DNS by hand\" in docs/migrate.md"
+	const manual = "see \"Move DNS by hand\" in docs/migrate/coredns.md"
 	for _, d := range c.CoreDNS() {
 		name := "CoreDNS"
 		if containerOf(&d.Spec.Template.Spec, "kubedns") != nil {

@@ -60,7 +60,7 @@ func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 	advice := "move them with `" + Command("switch", []Component{LoadBalancer}, nil) + "`"
 	text := "MetalLB keeps the addresses while it runs"
 	if Stopped(d) {
-		text, advice = "MetalLB is stopped", `to remove it, see "Remove MetalLB" in docs/migrate.md`
+		text, advice = "MetalLB is stopped", `to remove it, see "Remove MetalLB" in docs/migrate/metallb.md`
 	}
 	if d.Spec.Template.Labels[NameLabel] != "" { // its chart has the CRDs among its templates
 		advice += ". `helm uninstall` deletes the pools too"

@@ -123,7 +123,7 @@ func (c *checker) next() string {
 	case len(open) == 0:
 		return ""
 	case len(c.Agents()) == 0 && c.MinatoDNS() == nil && open[0] != Ingress:
-		return "install minato as in docs/install.md, then run minato migrate cluster --switch " + Join(open, ",")
+		return "install minato as in docs/start/install.md, then run minato migrate cluster --switch " + Join(open, ",")
 	}
 	return "minato migrate cluster --switch " + Join(open, ",")
 }

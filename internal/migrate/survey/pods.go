@@ -48,7 +48,7 @@ func checkPods(c *checker, component Component) {
 		Ingress: ingressName}[component])
 	if i := slices.IndexFunc(pods, stuck); i >= 0 {
 		c.add(Blocks, component, TopicPods, "pod "+nameOf(pods[i])+" cannot start: "+whyStuck(pods[i]),
-			`correct the image or the settings; see "Troubleshooting" in docs/install.md`)
+			`correct the image or the settings; see docs/operate/troubleshooting.md`)
 	}
 }
 

@@ -137,7 +137,7 @@ func checkProxyPod(c *checker, namespace string, pod *corev1.PodSpec) string {
 
 func uncheckedProxy(c *checker, err error) (mode string) {
 	c.add(Differs, Proxy, "settings", "kube-proxy's settings were not checked: "+err.Error(),
-		"compare them with the settings in docs/kube-proxy.md")
+		"compare them with the settings in docs/reference/agent.md")
 	return "unknown"
 }
 

@@ -1,5 +1,5 @@
 // Package survey reads a cluster in which minato need not run, and reports what a move to minato would change and what
-// blocks it. See docs/migrate.md.
+// blocks it. See docs/migrate/README.md.
 //
 // It only reads. Package move changes the cluster.
 package survey

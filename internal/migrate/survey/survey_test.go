@@ -262,7 +262,7 @@ ingress        -                    ok; not needed
 blocks   proxy: Cilium forwards Services itself (kube-proxy-replacement: true)
          -> keep it, and install minato without the component proxy
 note `
-	const end = "\nBlocked: proxy.\nNext: install minato as in docs/install.md, " +
+	const end = "\nBlocked: proxy.\nNext: install minato as in docs/start/install.md, " +
 		"then run minato migrate cluster --switch dns\n"
 	if !strings.HasPrefix(got.String(), want) || !strings.HasSuffix(got.String(), end) {
 		t.Error(cmp.Diff(want+end, got.String()))

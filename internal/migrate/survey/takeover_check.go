@@ -78,7 +78,7 @@ func checkTakeOvers(all *checker) {
 		case t.Old == nil:
 		case !t.pending() && t.Moved():
 			c.add(Note, "moved", "Service "+nameOf(t.Services[0])+" leads to minato, and must stay",
-				`before you uninstall ingress-nginx, see "Remove ingress-nginx" in docs/migrate.md`)
+				`before you uninstall ingress-nginx, see "Remove ingress-nginx" in docs/migrate/ingress-nginx.md`)
 		case !t.pending():
 		case c.Outlook == nil:
 			c.add(Blocks, "unread", "the switch could not be checked", "run it with an account that may read the cluster")
@@ -162,7 +162,7 @@ func hasHostPorts(pod *corev1.PodSpec) bool {
 func (c takeOverChecker) checkController() {
 	if hasHostPorts(&c.Old.Template.Spec) || len(c.Services) == 0 {
 		c.add(Blocks, "host-ports", "clients reach "+nameOf(c.Old)+" at ports of its nodes, which two pods cannot share",
-			`move one node at a time; see "Host ports" in docs/migrate.md`)
+			`move one node at a time; see "Host ports" in docs/migrate/ingress-nginx.md`)
 	}
 	if reconciled(c.Old) {
 		c.add(Blocks, "managed", "the distribution would start "+nameOf(c.Old)+" again", "turn its add-on off first")
