@@ -46,7 +46,9 @@ annotations: {{ merge (dict "minato.io/config" (sha256sum .config)) (.values.pod
 {{/* Where the pods may run. Optional: priority, the default class; affinity, in the place of that of the values. */}}
 {{- define "minato.placement" -}}
 nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (.values.nodeSelector | default dict) | toJson }}
-tolerations: {{ .values.tolerations | default list | toJson }}
+{{- with .values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
 {{- with .affinity | default .values.affinity }}
 affinity: {{ toJson . }}
 {{- end }}

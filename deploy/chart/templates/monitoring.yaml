@@ -1,5 +1,6 @@
 {{- $values := .Values.monitoring | default dict -}}
-{{- $metadata := dict "namespace" .Release.Namespace "labels" ($values.labels | default dict) -}}
+{{- $metadata := dict "namespace" .Release.Namespace -}}
+{{- with $values.labels }}{{ $_ := set $metadata "labels" . }}{{ end -}}
 {{- if and $values.monitors .Values.agent.components }}
 ---
 apiVersion: monitoring.coreos.com/v1
