@@ -111,7 +111,7 @@ func (w way) expect(t *testing.T, pod string) {
 func (c *Cluster) logUnanswered(t *testing.T) {
 	t.Helper()
 	for _, n := range c.Nodes {
-		flows, err := n.Try("sh", "-c", "grep -E 'SYN_(SENT|RECV)' /proc/net/nf_conntrack | head -n 20")
+		flows, err := n.Try("sh", "-c", "grep -E 'SYN_(SENT|RECV)' /proc/net/nf_conntrack | head -n 50")
 		t.Log("unanswered on ", n.Name, ":\n", flows, err)
 	}
 }

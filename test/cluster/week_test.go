@@ -224,6 +224,11 @@ func (c operated) forgetNode(t *testing.T, n *Machine) {
 	c.Outside.Eventually(t, c.kubectl("label", "node", n.Name, "minato.io/agent=off")...)
 	n.Eventually(t, "sh", "-c", "! pgrep -af '^/minato-agent' | grep -v -e --workload=")
 	n.Run(t, "sh", "-ec", c.bin+"minato-agent --cleanup; rm -r /var/lib/minato-agent")
+	connect := []string{"curl", "-sf", "-m", "2", "--local-port", "20080", clusterIP}
+	if _, err := n.Try(connect...); err == nil {
+		t.Fatal("the node has Services without an agent")
+	}
 	c.Kubectl(t, "label", "node", n.Name, "minato.io/agent-")
 	n.Eventually(t, "curl", "-sf", "-m", "2", clusterIP)
+	n.Run(t, append(connect, "-m", "10")...) // the kernel must have forgotten the first attempt
 }

@@ -51,7 +51,7 @@ type Failure struct {
 	Err error
 }
 
-func (f Failure) Error() string { return f.At.Format("05.000") + ", " + f.Err.Error() }
+func (f Failure) Error() string { return f.At.Format("15:04:05.000") + ", " + f.Err.Error() }
 
 // Start opens connections to an address, from all sources by turns, rate times a second until ctx ends.
 func Start(ctx context.Context, rate int, from []Source, address string) *Load {

@@ -344,3 +344,46 @@ func TestRestartMovesFlowsWhoseEndpointWentMeanwhile(t *testing.T) {
 	lost.expect("10.244.1.3")
 	kept.expect("10.244.1.3")
 }
+
+// The client repeats its SYN, as does a later one that gets the same port.
+func TestAConnectionThatBeganBeforeTheRulesGetsThrough(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.serve(5)
+	w.run(w.outside, "sysctl -qw net.ipv4.ip_forward=0")
+	// A pod network masquerades, so the kernel tracks connections before minato has rules.
+	w.run(w.node, "iptables -t nat -A POSTROUTING -s 10.244.1.0/24 -o eth0 -j MASQUERADE")
+	client, connected := w.pod(6), make(chan error)
+	go func() {
+		connected <- client.Do(func() error {
+			conn, err := net.DialTimeout("tcp", "10.96.0.1:80", time.Minute)
+			if err == nil {
+				conn.Close()
+			}
+			return err
+		})
+	}()
+	conn, err := nfnl.Open(w.node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	for tracked := false; !tracked; time.Sleep(10 * time.Millisecond) {
+		select {
+		case err := <-connected:
+			t.Fatalf("without rules, the connection has ended: %v", err)
+		default:
+		}
+		if err := conn.Flows(nfnl.IPv4, uint8(model.TCP), func(nfnl.Flow) { tracked = true }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- w.dp.Run(ctx) }()
+	w.apply(w.service("web", 1, nil, "10.244.1.5"))
+	err = <-connected
+	if cancel(); errors.Join(err, <-ended) != nil {
+		t.Errorf("with rules, the connection has failed: %v", err)
+	}
+}

@@ -105,11 +105,12 @@ const (
 )
 
 // Run deletes unanswered flows until ctx ends: those of UDP that Clean has left, and those of TCP to endpoints that
-// disappeared without terminating.
+// disappeared without terminating, or from before the rules.
 func (c *Cleaner) Run(ctx context.Context, t Table) {
 	var late sync.WaitGroup
 	defer late.Wait()
 	late.Go(func() { c.deleteWaiting(ctx, t) })
+	late.Go(func() { c.deleteEarly(ctx, t) })
 	c.deleteLost(ctx, t)
 }
 

@@ -14,7 +14,8 @@ import (
 // suites install every kind of rule in both families: those for Services, nodes, host ports, relays and iptables.
 var suites = []guest.Suite{
 	{Package: "minato/internal/dataplane/nftables/rules", Tests: []string{"TestTheKernelAcceptsEveryKindOfRule"}},
-	{Package: "minato/test/netns", Tests: []string{"TestIPv6", "TestNodePortsAtAllAddresses"}},
+	{Package: "minato/test/netns", Tests: []string{"TestIPv6", "TestNodePortsAtAllAddresses",
+		"TestAConnectionThatBeganBeforeTheRulesGetsThrough"}},
 	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
 	{Package: "minato/internal/cluster/nodes",

@@ -3,6 +3,7 @@
 package kernel_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -103,8 +104,7 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ct := &flows{flows: []nfnl.Flow{open, waits, others, elsewhere}}
 			synctest.Test(t, func(t *testing.T) {
-				a := start(t, ct)
-				apply(t, a, both)
+				a := startWith(t, ct, both)
 				apply(t, a, one)
 				time.Sleep(time.Second)
 				synctest.Wait()
@@ -150,7 +150,7 @@ func TestFlowsOfTCPAreListedOnceASecondAtMost(t *testing.T) {
 	both := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
 	one := edited(both, web("a", 1, "10.244.1.4")).On(theNode)
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, ct)
+		a := startWith(t, ct, both)
 		for range 500 { // 10 s
 			apply(t, a, both)
 			apply(t, a, one)
@@ -161,6 +161,36 @@ func TestFlowsOfTCPAreListedOnceASecondAtMost(t *testing.T) {
 			t.Errorf("listed %d times in 10 s", ct.lists)
 		}
 	})
+}
+
+func TestConnectionsFromBeforeTheRulesAreForgotten(t *testing.T) {
+	flow := func(to, translated, state string) nfnl.Flow {
+		return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Dst: netip.MustParseAddrPort(to),
+			ReplySrc: netip.MustParseAddrPort(cmp.Or(translated, to)), State: state}
+	}
+	kept := []nfnl.Flow{flow("10.96.0.1:80", "10.244.2.3:8080", nfnl.SYNSent), flow("10.96.0.1:80", "", "established"),
+		flow("192.0.2.1:80", "", nfnl.SYNSent), flow("192.0.2.1:30001", "", nfnl.SYNSent)}
+	ct := &flows{flows: append(slices.Clone(kept), flow("10.96.0.1:80", "", nfnl.SYNSent))}
+	synctest.Test(t, func(t *testing.T) {
+		s := snapshot(web("a", 1, "10.244.2.3"))
+		a := startWith(t, ct, s)
+		apply(t, a, edited(s, web("b", 2, "10.244.2.3")).On(theNode))
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if !slices.Equal(ct.flows, kept) || ct.lists != 0 {
+			t.Errorf("left are %v, want %v; a later change has listed them %d times", ct.flows, kept, ct.lists)
+		}
+	})
+}
+
+// startWith is start for an Applier that has dealt with its first snapshot. Only later listings count.
+func startWith(t *testing.T, ct *flows, first *model.Snapshot) *kernel.Applier {
+	a := start(t, ct)
+	apply(t, a, first)
+	time.Sleep(time.Second)
+	synctest.Wait()
+	ct.lists = 0
+	return a
 }
 
 // start opens an Applier that runs until the test ends.
