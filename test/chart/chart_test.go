@@ -201,7 +201,6 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 		"'Inner_1'":                       {values: "ingress: {classes: {Inner_1: {}}}"},
 		"env has POD_NAME":                {values: "ingress: {env: [{name: POD_NAME, value: x}]}"},
 		"podLabels has k8s-app":           {values: "dns: {podLabels: {k8s-app: other}}"},
-		"needs resources.requests.cpu":    {values: "ingress: {resources: null, autoscaling: {enabled: true}}"},
 		"invalid propertyName 'workload'": {values: "dns: {config: {workload: ingress}}"},
 		"already installed in namespace kube-system": {cluster: []string{object("rbac.authorization.k8s.io/v1",
 			"ClusterRoleBinding", "/minato-proxy", "subjects: [{name: minato-agent, namespace: kube-system}]")}},

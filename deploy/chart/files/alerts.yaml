@@ -13,7 +13,7 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: "The Service of class {{ $labels.class }} is missing or has no endpoint. Run `minato doctor`."
+      summary: "The Service of class {{ $labels.class }} is missing or has no endpoint. Apply the chart again."
   - alert: MinatoAgentMissing
     expr: max by (node) (minato_agent_missing) == 1
     for: 5m

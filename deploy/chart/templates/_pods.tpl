@@ -93,10 +93,6 @@ namespace, priority, spread for what happens if the pods cannot be spread, and p
 {{- if and $scaling.enabled (gt (int ($scaling.minReplicas | default 2)) (int ($scaling.maxReplicas | default 10))) -}}
   {{- fail (printf "the autoscaling of %s has more minReplicas than maxReplicas" .name) -}}
 {{- end -}}
-{{- if and $scaling.enabled (not (or (dig "requests" "cpu" "" (.values.resources | default dict))
-      (dig "limits" "cpu" "" (.values.resources | default dict)))) -}}
-  {{- fail (printf "the autoscaling of %s needs resources.requests.cpu" .name) -}}
-{{- end -}}
 {{- if and $everyNode (or $scaling.enabled .values.topologySpreadConstraints) -}}
   {{- fail (printf "%s is a DaemonSet, which can have neither autoscaling nor topologySpreadConstraints" .name) -}}
 {{- end -}}

@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
 	"minato/internal/migrate/survey"
 	"minato/internal/source"
@@ -62,9 +61,8 @@ func (b *balancer) startController(ctx context.Context) error {
 }
 
 func (b *balancer) selectsController(s *corev1.Service) bool {
-	return len(s.Spec.Selector) > 0 && slices.ContainsFunc(b.controllers, func(d *appsv1.Deployment) bool {
-		return d.Namespace == s.Namespace &&
-			labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(d.Spec.Template.Labels))
+	return slices.ContainsFunc(b.controllers, func(d *appsv1.Deployment) bool {
+		return d.Namespace == s.Namespace && survey.Selects(s, d.Spec.Template.Labels)
 	})
 }
 

@@ -95,7 +95,7 @@ func (w *Workloads) missesMinato(s *corev1.Service) string {
 	if SelectsAgents(s) { // the switch sets its selector and ports
 		return ""
 	}
-	if len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(w.dnsLabels()) {
+	if !Selects(s, w.dnsLabels()) {
 		return "its selector is {" + labels.Set(s.Spec.Selector).String() + "}"
 	}
 	for _, p := range s.Spec.Ports {

@@ -203,7 +203,7 @@ func balanced(c *Cluster) []*corev1.Service {
 
 // withoutPool warns of Services that wait for a pool. That is no outage, because a new installation has none either.
 func withoutPool(c *Cluster) []report.Fault {
-	if c.hasPools() || !c.AgentsBalance() || !c.knowsAll() {
+	if c.hasPools() || !c.AgentsBalance() || c.InCloud() || !c.knowsAll() {
 		return nil
 	}
 	var waiting []string

@@ -9,7 +9,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
 	"minato/internal/inspect/report"
 	"minato/internal/model"
@@ -19,8 +18,8 @@ import (
 // judgeIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
 func judgeIngress(c *Cluster, j *report.Job) {
 	j.Name = report.Ingress
-	ready := readyClasses(c)
-	for _, class := range usedClasses(c) {
+	ready, used := readyClasses(c), usedClasses(c)
+	for _, class := range used {
 		programs, known := ready[class]
 		for _, name := range programs {
 			j.Serve(name)
@@ -29,32 +28,34 @@ func judgeIngress(c *Cluster, j *report.Job) {
 			j.Fail(fmt.Sprintf("class %s has Ingresses or Gateways, but no proxy is ready for it", class),
 				"`kubectl describe` of its pods says why; minato serves the classes in ingress.classes of the chart's values")
 		}
-		pods := c.ingressDeployments()
-		i := slices.IndexFunc(pods, func(d *appsv1.Deployment) bool { return d.Spec.Template.Labels[classLabel] == class })
-		if i >= 0 && slices.Equal(slices.Compact(programs), []string{ingressName}) {
-			judgeClass(c, j, class, pods[i])
+	}
+	for _, d := range c.ingressDeployments() {
+		if hasReadyPod(d) {
+			judgePods(c, j, d, used)
 		}
 	}
 	slices.Sort(j.ServedBy)
 }
 
-// judgeClass looks for the objects without which the ready pods of a class get no requests, or no routes.
-func judgeClass(c *Cluster, j *report.Job, class string, d *appsv1.Deployment) {
+// judgePods looks for the objects without which ready Ingress pods get no requests, or no routes.
+func judgePods(c *Cluster, j *report.Job, d *appsv1.Deployment, used []string) {
 	const advice = "apply the chart again"
 	pod := &d.Spec.Template
+	own, takenOver := pod.Labels[classLabel], c.ConfigMaps.policyOf(d.Namespace, &pod.Spec).TakenOver()
 	name, named := Flag(&pod.Spec.Containers[0], "ingress-service")
-	if _, hostPorts := Flag(&pod.Spec.Containers[0], "ingress-host-ports"); named && !hostPorts {
-		switch s := first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == name }); {
-		case s == nil:
-			j.Fail("Service "+name+" is missing, so no request reaches the Ingresses and Gateways of class "+class, advice)
-		case len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(pod.Labels)):
-			j.Fail("Service "+name+" does not select the pods of class "+class+", so no request reaches them", advice)
-		}
+	s := first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == name })
+	switch {
+	case !named || s != nil && (SelectsAgents(s) || Selects(s, pod.Labels)):
+	case !slices.ContainsFunc(append(takenOver, own), func(class string) bool { return slices.Contains(used, class) }):
+	case s == nil:
+		j.Fail("Service "+name+" is missing, by which clients and Gateways reach the pods of class "+own, advice)
+	default:
+		j.Fail("Service "+name+" does not select the pods of class "+own, advice)
 	}
-	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return source.ClassOf(&o) == class }) &&
-		!slices.ContainsFunc(c.Classes, func(o networkingv1.IngressClass) bool { return o.Name == class }) &&
-		!slices.Contains(c.ConfigMaps.policyOf(d.Namespace, &pod.Spec).TakenOver(), class) {
-		j.Fail("IngressClass "+class+" is missing, so its Ingresses are not served", advice)
+	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return source.ClassOf(&o) == own }) &&
+		!slices.ContainsFunc(c.Classes, func(o networkingv1.IngressClass) bool { return o.Name == own }) &&
+		!slices.Contains(takenOver, own) {
+		j.Fail("IngressClass "+own+" is missing, so its Ingresses are not served", advice)
 	}
 }
 

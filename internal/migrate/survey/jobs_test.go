@@ -99,8 +99,9 @@ func TestWhoServesEachJob(t *testing.T) {
 		"the Service of the proxies is gone": {more: ingress + serving, want: unreached, words: "front is missing"},
 		"it selects other pods": {more: ingress + serving + front, want: unreached, words: "does not select the pods",
 			replace: []string{"selector: {minato.io/class: minato}", "selector: {a: b}"}},
-		"host ports need no Service": {more: ingress + serving, want: strings.TrimSuffix(unreached, "!"),
-			replace: []string{"args: [--ingress-service", "args: [--ingress-host-ports, --ingress-service"}},
+		"it selects the agents": {more: ingress + serving + front, want: strings.TrimSuffix(unreached, "!"),
+			replace: []string{"selector: {minato.io/class: minato}", "selector: {app.kubernetes.io/name: minato-agent}"}},
+		"nobody needs it": {more: class + serving, want: healthy},
 		"the IngressClass is gone": {more: strings.TrimPrefix(ingress, class) + serving + front, want: unreached,
 			words: "IngressClass minato is missing"},
 		"Ingress pods": {more: ingress + serving + front,
@@ -159,9 +160,10 @@ func TestAnAccountThatReadsTooLittleReportsNoOutage(t *testing.T) {
 
 func TestLoadBalancersWithoutAPoolAreAWarning(t *testing.T) {
 	pending := object("v1", "Service", "shop", "new", "spec: {type: LoadBalancer}")
+	balancers, cloud := agents("components: loadbalancer"), object("v1", "Node", "", "n2", "spec: {providerID: 'aws:a'}")
 	for more, want := range map[string]bool{
-		pending: false, agents("components: loadbalancer"): false, agents("components: loadbalancer") + pending: true,
-		agents("components: loadbalancer") + pending + surveytest.MetalLB: false,
+		pending: false, balancers: false, balancers + pending: true,
+		balancers + pending + surveytest.MetalLB: false, balancers + pending + cloud: false,
 	} {
 		o, err := survey.Overview(t.Context(), kube.WithCustom(surveytest.Fake(t, kubeadmCluster(t)+more)))
 		if err != nil || strings.Contains(fmt.Sprint(o.Warnings), "no address: shop/new") != want {

@@ -10,6 +10,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
 	"minato/internal/dataplane/kubeproxy"
@@ -207,6 +208,11 @@ func (c *Cluster) DNSServices() []*corev1.Service {
 
 // SelectsAgents reports whether a DNS Service was pointed at the agents.
 func SelectsAgents(s *corev1.Service) bool { return s.Spec.Selector[NameLabel] == AgentName }
+
+// Selects reports whether the selector of a Service takes pods with these labels.
+func Selects(s *corev1.Service, pods labels.Set) bool {
+	return len(s.Spec.Selector) > 0 && labels.SelectorFromSet(s.Spec.Selector).Matches(pods)
+}
 
 // NeedsProxy reports whether a node is one on which kube-proxy for Linux or an agent runs.
 func NeedsProxy(n *corev1.Node) bool {

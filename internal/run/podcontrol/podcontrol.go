@@ -29,7 +29,7 @@ import (
 type Process struct {
 	Jobs     []string
 	Class    string            // of the Ingresses that it serves
-	Front    model.ServiceName // by which alone clients reach its Ingresses
+	Front    model.ServiceName // in front of Ingress pods
 	Standby  bool              // see report.Pod
 	Ready    func() error      // says what the process has not read yet
 	Refusals *kube.Refusals

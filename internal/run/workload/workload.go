@@ -143,10 +143,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		process.Jobs, kinds = []string{report.DNS}, kube.Kinds{DNS: true, NoNodes: len(w.DNS.Clients) == 0}
 		err = w.addDNS(&c)
 	default:
-		process.Jobs, process.Class = []string{report.Ingress}, w.Ingress.Class
-		if !w.Ingress.HostPorts {
-			process.Front = w.Ingress.Service
-		}
+		process.Jobs, process.Class, process.Front = []string{report.Ingress}, w.Ingress.Class, w.Ingress.Service
 		kinds = kube.Kinds{Ingresses: true, Gateways: w.Ingress.Gateways, NoNodes: !w.Ingress.HostPorts}
 		w.addIngress(&c, limits)
 		w.Run("free memory", heap.ReturnWhenIdle) // reading thousands of routes leaves as much garbage as they need
