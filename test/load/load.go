@@ -243,8 +243,8 @@ func (l *Load) Quantile(q float64) time.Duration {
 
 // String is the outcome in a line, with some of the failures.
 func (l *Load) String() string {
-	s := fmt.Sprintf("%s: %d connections, %.0f/s, %d failed, p99 %v", l.Address, l.Connections(), l.Rate(), len(l.failed),
-		l.Quantile(0.99).Round(100*time.Microsecond))
+	s := fmt.Sprintf("%s: %d connections, %.0f/s, %d failed, p99 %v, slowest %v", l.Address, l.Connections(), l.Rate(),
+		len(l.failed), l.Quantile(0.99).Round(100*time.Microsecond), l.Quantile(1).Round(time.Millisecond))
 	for _, err := range l.failed[:min(len(l.failed), 5)] {
 		s += "\n  " + err.Error()
 	}

@@ -31,6 +31,7 @@ spec:
       containers:
       - name: nginx
         image: nginx:1.12
+        resources: {requests: {cpu: 200m}} # without a request, pods that start can keep it from the CPUs for seconds
         readinessProbe:
           httpGet: {port: 80}
         volumeMounts:
