@@ -90,6 +90,7 @@ func TestAgentOnLinux61(t *testing.T) {
 		ip address add 10.244.1.1/24 dev pod; ip link set pod up
 		ip -n pod address add 10.244.1.2/24 dev eth0; ip -n pod link set eth0 up; ip -n pod route add default via 10.244.1.1
 		setsid `+agent+` >/tmp/log 2>&1 </dev/null &`)
+	t.Cleanup(func() { t.Log(m.Try("cat /tmp/log")) })
 	get := func(address, port string) string {
 		return `timeout 10 bash -c 'exec 3<>/dev/tcp/` + address + "/" + port +
 			`; printf "GET / HTTP/1.0\r\n\r\n" >&3; cat <&3'`

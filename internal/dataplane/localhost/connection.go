@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/netip"
 	"sync"
 )
 
@@ -17,28 +16,29 @@ type tcpConn interface {
 }
 
 // accept serves the connections of a listener until it is closed.
-func (s *Server) accept(l net.Listener, at netip.AddrPort) {
+func (s *Server) accept(l net.Listener, r *route) {
 	for {
 		c, err := l.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			if !s.pause(at, err) {
+			if !s.pause(r.at.AddrPort, err) {
 				return
 			}
 		default:
-			s.work.Go(func() { s.pass(c.(tcpConn), at) })
+			s.work.Go(func() { s.pass(c.(tcpConn), r) })
 		}
 	}
 }
 
-// pass connects a client to the same port of the node's own address.
-func (s *Server) pass(client tcpConn, at netip.AddrPort) {
+// pass connects a client to the target of a route.
+func (s *Server) pass(client tcpConn, r *route) {
 	defer client.Close()
 	defer context.AfterFunc(s.ctx, func() { client.Close() })()
-	to, ok := s.target(at)
+	to, ok := r.target()
 	if !ok {
+		_ = client.SetLinger(0)
 		return
 	}
 	c, err := s.cfg.Netns.DialContext(s.ctx, "tcp", to.String())

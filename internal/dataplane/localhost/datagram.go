@@ -24,9 +24,9 @@ const (
 // socket towards the node for each client. So it can tell the replies apart, and conntrack sees each client as a
 // separate one, which keeps its endpoint.
 type relay struct {
-	s    *Server
-	conn net.PacketConn
-	at   netip.AddrPort
+	s     *Server
+	conn  net.PacketConn
+	route *route
 
 	done chan struct{} // closed when everything that was read has been forwarded
 
@@ -43,8 +43,8 @@ type session struct {
 
 func (c *session) touch() { c.used.Store(time.Now().UnixNano()) }
 
-func newRelay(s *Server, conn net.PacketConn, at netip.AddrPort) *relay {
-	return &relay{s: s, conn: conn, at: at, done: make(chan struct{}), sessions: map[netip.AddrPort]*session{}}
+func newRelay(s *Server, conn net.PacketConn, to *route) *relay {
+	return &relay{s: s, conn: conn, route: to, done: make(chan struct{}), sessions: map[netip.AddrPort]*session{}}
 }
 
 // past is a deadline that interrupts a waiting Read. Data that was already read can still be forwarded.
@@ -70,7 +70,7 @@ func (r *relay) run() {
 		if err == nil {
 			err = r.send(from.(*net.UDPAddr).AddrPort(), buf[:n])
 		}
-		if err != nil && !r.s.pause(r.at, err) {
+		if err != nil && !r.s.pause(r.route.at.AddrPort, err) {
 			return
 		}
 	}
@@ -100,7 +100,7 @@ func (r *relay) session(client netip.AddrPort) (*session, error) {
 	if c := r.sessions[client]; c != nil {
 		return c, nil
 	}
-	to, ok := r.s.target(r.at)
+	to, ok := r.route.target()
 	if !ok {
 		return nil, nil
 	}

@@ -48,8 +48,9 @@ type Config struct {
 // before and during Run.
 type Server struct {
 	cfg  Config
-	own  atomic.Pointer[[]netip.Addr] // see targets
-	ctx  context.Context              // cancelled to end all connections
+	own  atomic.Pointer[[]netip.Addr]   // see targets
+	seen atomic.Pointer[model.Snapshot] // published last
+	ctx  context.Context                // cancelled to end all connections
 	end  context.CancelFunc
 	work sync.WaitGroup
 	// over is closed when all ports are closed.
@@ -57,7 +58,6 @@ type Server struct {
 
 	mu     sync.Mutex // guards all fields below
 	closed bool
-	seen   *model.Snapshot
 	again  map[model.ServiceName]bool // Services to check again even if unchanged: held ones, and those with errors
 	ports  map[address]port
 	of     map[model.ServiceName][]address
@@ -127,28 +127,32 @@ func wanted(svc *model.Service, n *model.Node) (at []address) {
 		return nil
 	}
 	for _, f := range svc.Frontends {
-		if f.Kind != model.NodePort || f.Protocol == model.SCTP {
-			continue
-		}
-		local := netip.AddrFrom4([4]byte{127, 0, 0, 1})
-		if f.Addr.Addr().Is6() {
-			local = netip.IPv6Loopback()
-		}
-		if n.AnswersNodePorts(local) && (n.Proxy != nil || len(n.NodePortAddrs(local.Is6())) > 0) {
-			at = append(at, address{netip.AddrPortFrom(local, f.Addr.Port()), f.Protocol})
+		if local, ok := loopbackOf(f); ok && n.AnswersNodePorts(local.Addr()) {
+			at = append(at, local)
 		}
 	}
 	return at
+}
+
+// loopbackOf returns the address at which a frontend is served here, if it is of a kind that can be.
+func loopbackOf(f model.Frontend) (at address, ok bool) {
+	local := netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	if f.Addr.Addr().Is6() {
+		local = netip.IPv6Loopback()
+	}
+	return address{netip.AddrPortFrom(local, f.Addr.Port()), f.Protocol},
+		f.Kind == model.NodePort && f.Protocol != model.SCTP
 }
 
 // changed returns the Services to check: those that changed, those in again, and all of them if the node's addresses
 // changed.
 func (s *Server) changed(next *model.Snapshot) map[model.ServiceName]bool {
 	names := maps.Clone(s.again)
-	for _, c := range model.Diff(s.seen, next).Services {
+	seen := s.seen.Load()
+	for _, c := range model.Diff(seen, next).Services {
 		names[c.Name] = true
 	}
-	if s.seen == nil || !sameNode(s.seen.Node, next.Node) {
+	if seen == nil || !sameNode(seen.Node, next.Node) {
 		for svc := range next.Services() {
 			names[svc.Name] = true
 		}
@@ -196,12 +200,13 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	if err := ctx.Err(); err != nil || s.closed {
 		return err
 	}
-	if s.seen == nil || s.seen.Node != next.Node {
+	if seen := s.seen.Load(); seen == nil || seen.Node != next.Node {
 		own := s.targets(next.Node)
 		s.own.Store(&own)
 	}
 	names := s.changed(next)
-	s.seen, s.again = next, map[model.ServiceName]bool{}
+	s.seen.Store(next)
+	s.again = map[model.ServiceName]bool{}
 	var errs []error
 	for _, name := range slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare) {
 		if held(name) {
@@ -232,7 +237,7 @@ func (s *Server) open(ctx context.Context, name model.ServiceName, at address) e
 	if at.protocol == model.UDP {
 		open = s.openUDP
 	}
-	c, err := open(ctx, at.AddrPort)
+	c, err := open(ctx, &route{s: s, service: name, at: at})
 	if err != nil {
 		return err
 	}
@@ -241,17 +246,19 @@ func (s *Server) open(ctx context.Context, name model.ServiceName, at address) e
 	return nil
 }
 
-func (s *Server) openTCP(ctx context.Context, at netip.AddrPort) (io.Closer, error) {
+func (s *Server) openTCP(ctx context.Context, to *route) (io.Closer, error) {
+	at := to.at.AddrPort
 	l, err := s.cfg.Sockets.Listener("localhost/"+s.cfg.Netns.String()+"/"+at.String(), func() (net.Listener, error) {
 		return s.cfg.Netns.Listen(ctx, "tcp", at.String())
 	})
 	if err == nil {
-		s.work.Go(func() { s.accept(l, at) })
+		s.work.Go(func() { s.accept(l, to) })
 	}
 	return l, err
 }
 
-func (s *Server) openUDP(ctx context.Context, at netip.AddrPort) (io.Closer, error) {
+func (s *Server) openUDP(ctx context.Context, to *route) (io.Closer, error) {
+	at := to.at.AddrPort
 	name := "localhost/" + s.cfg.Netns.String() + "/" + at.String() + "/udp"
 	c, err := s.cfg.Sockets.PacketConn(name, func() (net.PacketConn, error) {
 		return s.cfg.Netns.ListenPacket(ctx, "udp", at.String())
@@ -259,34 +266,9 @@ func (s *Server) openUDP(ctx context.Context, at netip.AddrPort) (io.Closer, err
 	if err != nil {
 		return nil, err
 	}
-	r := newRelay(s, c, at)
+	r := newRelay(s, c, to)
 	s.work.Go(r.run)
 	return r, nil
-}
-
-// target returns the same port of the node's own address. There, nftables decides whether the connection is forwarded.
-func (s *Server) target(at netip.AddrPort) (to netip.AddrPort, ok bool) {
-	if own := s.own.Load(); own != nil {
-		if i := slices.IndexFunc(*own, func(a netip.Addr) bool { return a.Is6() == at.Addr().Is6() }); i >= 0 {
-			return netip.AddrPortFrom((*own)[i], at.Port()), true
-		}
-	}
-	return to, false
-}
-
-// targets returns the addresses at which nftables serves the NodePorts of a node, the best ones first. On a cluster of
-// others, the Node may have no address, or one that no link has.
-func (s *Server) targets(n *model.Node) []netip.Addr {
-	if n == nil {
-		return nil
-	}
-	all := slices.Clone(n.Addrs)
-	var own []netip.Addr
-	if n.Proxy != nil && s.cfg.Netns.Do(func() (err error) { own, err = netns.OwnAddrs(); return err }) == nil {
-		all = slices.DeleteFunc(append(all, own...),
-			func(a netip.Addr) bool { return !a.IsGlobalUnicast() || !slices.Contains(own, a) })
-	}
-	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !n.AnswersNodePorts(a) })
 }
 
 // pause waits a moment after a temporary error, such as too many open files. It reports false if the server ends.

@@ -136,6 +136,32 @@ func TestOnlyNodePortsOfNodesThatAnswerThere(t *testing.T) {
 	}
 }
 
+func TestWithoutAnotherAddressTheLoopbackLeadsToTheBackends(t *testing.T) {
+	w := newWorld(t)
+	w.self.NodePorts = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	for network, protocol := range map[string]model.Protocol{"tcp": model.TCP, "udp": model.UDP} {
+		slice := &model.BackendSlice{}
+		for i, ready := range []bool{true, true, false} {
+			at := netip.AddrPortFrom(netip.MustParseAddr(addr4), uint16(8080+i))
+			slice.Backends = append(slice.Backends, model.Backend{Addr: at, Protocol: protocol, Ready: ready})
+			map[string]func(testing.TB, netns.NS, string, string) netnstest.Server{"tcp": netnstest.ServeTCP,
+				"udp": netnstest.ServeUDP}[network](t, w.ns, at.String(), at.String())
+		}
+		for affinity, want := range map[time.Duration]int{0: 2, time.Hour: 1} {
+			s := service("web", protocol)
+			s.Slices, s.SessionAffinity = []*model.BackendSlice{slice}, affinity
+			w.must(func(e *model.Edit) { e.SetService(s) })
+			answered := map[string]bool{}
+			for range 40 {
+				answered[netnstest.MustAsk(t, w.ns, network, here4).Name] = true
+			}
+			if len(answered) != want || answered[addr4+":8082"] {
+				t.Errorf("%s with affinity %v: %v answered, want %d of the ready backends", network, affinity, answered, want)
+			}
+		}
+	}
+}
+
 func TestWhatIsNotProgrammedIsNotAnswered(t *testing.T) {
 	w := newWorld(t)
 	netnstest.ServeTCP(t, w.ns, "four", addr4+":30080")
