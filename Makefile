@@ -147,10 +147,10 @@ test-arm64: ## run the tests of all message encodings as linux/arm64 programs; n
 ##@ Compare with upstream
 .PHONY: conformance conformance-gateway oracle oracle-dns oracle-ingress oracle-http2
 
-conformance: build ## run upstream's conformance specs and write docs/reference/conformance.md (hours); TARGET=up or agent, FOCUS=regex
+conformance: build ## run upstream's conformance specs and write docs/reference/conformance.md (hours); TARGET=up or agent, FOCUS=regex, SKIP=regex
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
-		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)'
+		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)' -skip '$(SKIP)'
 	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/reference/conformance.md)
 
 conformance-gateway: build ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS

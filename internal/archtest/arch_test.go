@@ -80,7 +80,7 @@ func std(imp string) bool {
 // plans are the packages that compute what is wanted. They must be pure.
 var plans = []string{
 	"internal/dataplane/nftables", "internal/dns", "internal/loadbalancer/announce", "internal/route", "internal/loadbalancer/health",
-	"internal/loadbalancer/ipam", "internal/inspect/explain", "internal/inspect/flows", "internal/inspect/netpol",
+	"internal/loadbalancer/ipam", "internal/inspect/explain", "internal/inspect/flows", "internal/dataplane/policy",
 }
 
 // planOf returns the plan that a package is or belongs to; "" if there is none. Only route and explain have several
@@ -108,7 +108,9 @@ var rules = []struct {
 	{
 		"model imports the standard library only",
 		"every package imports the model, and so also everything that the model imports",
-		func(s source, imp string) bool { return within(s.pkg, "internal/model") && !std(imp) },
+		func(s source, imp string) bool {
+			return within(s.pkg, "internal/model") && !std(imp) && imp != module+"internal/model"
+		},
 	},
 	{
 		"model and plans do no I/O",

@@ -83,7 +83,7 @@ func TestAWrongWordEndsWith2AndSaysWhatWasMeant(t *testing.T) {
 		"show servces":             `unknown view "servces"; did you mean "services"?`,
 		"get pods":                 `unknown command "get"; did you mean "kubectl get"?`,
 		"help tutrial":             `unknown command "tutrial"; did you mean "tutorial"?`,
-		"tutorial kindz":           `unknown lesson "kindz"; the lessons are kinds, network, nodeport, expose, names, gateway`,
+		"tutorial kindz":           `unknown lesson "kindz"; the lessons are kinds, network, nodeport, expose, names, gateway, policies`,
 		"tutorial --yes":           "--yes needs a lesson; `minato tutorial` lists them",
 	} {
 		_, err := execute(strings.Fields(line)...)

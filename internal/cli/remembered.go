@@ -6,12 +6,13 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 	"minato/internal/run/instance"
 )
 
 // remembered returns the flags that are in force although this start was not given them, because an earlier one was.
 func remembered(cfg instance.Config, given func(flag string) bool) (flags []string) {
-	plain := instance.Config{Kubeconfig: kubeconfigPath("")}
+	plain := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicy: netpol.Enforce}
 	for _, f := range cfg.Families {
 		plain.Families = append(plain.Families, instance.Family{IPv6: f.IPv6})
 	}
@@ -85,6 +86,7 @@ func flagsOf(c instance.Config) (flags []string) {
 	if c.NoGatewayAPI {
 		flags = append(flags, "--gateway-api=false")
 	}
+	add("network-policy", string(c.NetworkPolicy))
 	add("lan-access", fmt.Sprint(c.LANAccess))
 	add("registry-port", fmt.Sprint(c.RegistryPort))
 	if c.CertificateLifetime != 0 {

@@ -17,6 +17,7 @@ import (
 	"minato/internal/cli/client"
 	"minato/internal/cli/doctor"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 	"minato/internal/route"
 	"minato/internal/run"
 	"minato/internal/run/instance"
@@ -175,6 +176,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"addresses of load balancers that send the PROXY protocol to Ingresses and Gateways (default: none)")
 	fl.BoolVar(&f.gatewayAPI, "gateway-api", true,
 		"install the CRDs of the Gateway API and the GatewayClass minato; --gateway-api=false leaves them out")
+	fl.Var(client.OneValue(&f.cfg.NetworkPolicy, "", netpol.ParseMode), "network-policy",
+		"enforce NetworkPolicies, only audit them, or turn them off (default: enforce; audit if the cluster already has some)")
 	fl.BoolVar(&f.cfg.LANAccess, "lan-access", false,
 		"allow other machines to reach load balancer addresses, NodePorts and the API through this machine")
 	fl.Var(client.NumberValue(&f.cfg.RegistryPort, 0, math.MaxUint16), "registry-port",
@@ -276,6 +279,7 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("trusted-proxies"), &want.Ingress.TrustedProxies, f.cfg.Ingress.TrustedProxies)
 	set(given("proxy-protocol"), &want.Ingress.ProxyProtocol, f.cfg.Ingress.ProxyProtocol)
 	set(given("gateway-api"), &want.NoGatewayAPI, !f.gatewayAPI)
+	set(given("network-policy"), &want.NetworkPolicy, f.cfg.NetworkPolicy)
 	set(given("lan-access"), &want.LANAccess, f.cfg.LANAccess)
 	set(given("registry-port"), &want.RegistryPort, f.cfg.RegistryPort)
 	set(given("certificate-lifetime"), &want.CertificateLifetime, f.cfg.CertificateLifetime)

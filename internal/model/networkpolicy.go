@@ -2,7 +2,7 @@ package model
 
 import "net/netip"
 
-// NetworkPolicy is a NetworkPolicy with the API's defaults. Snapshots have none, since minato does not enforce them.
+// NetworkPolicy is a NetworkPolicy with the API's defaults. Snapshots have none, since no Service depends on them.
 type NetworkPolicy struct {
 	Namespace, Name           string
 	Pods                      Selector

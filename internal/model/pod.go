@@ -85,3 +85,11 @@ func (s Socket) Accepts(to netip.AddrPort, p Protocol) bool {
 	return s.Protocol == p && s.Addr.Port() == to.Port() &&
 		(bound == to.Addr() || bound.IsUnspecified() && (bound.Is6() || to.Addr().Is4()))
 }
+
+// Sandbox is the network of a pod on a node of `minato up`.
+type Sandbox struct {
+	ID    string
+	Pod   ObjectName
+	UID   string // of the pod; empty: the one that has the name now
+	Addrs []netip.Addr
+}

@@ -43,6 +43,7 @@ import (
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
 )
 
 // Config is what a Node works with. A part that is nil is left out. Node, Source, Board, Sockets and Log must be set.
@@ -111,6 +112,8 @@ type Ingress struct {
 	Pod             *proxy.Pod        // the same
 	Spool           *spool.Store      // the same
 	Budget          *connlimit.Budget // the same
+	// Dial is that of proxy.Config.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // BaseMemory is what an agent or a pod needs in a small cluster. The clients of its proxy may use the rest.
@@ -248,6 +251,9 @@ func (n *Node) openProxy() (err error) {
 // SetServiceCIDRs replaces the ranges that the data path guards. The node must have a Proxy.
 func (n *Node) SetServiceCIDRs(ranges []netip.Prefix) error { return n.proxy.SetServiceCIDRs(ranges) }
 
+// Commit commits a change of another table; see kernel.Applier.Commit. The node must have a Proxy.
+func (n *Node) Commit(b *nfnl.Batch) error { return n.proxy.Commit(b) }
+
 // announcers make the addresses of load balancers known on the node's links. Where these can move to another node, a
 // relay keeps their connections open; its rules stay after Close.
 func (n *Node) announcers() (all []apply.Publisher, err error) {
@@ -305,7 +311,7 @@ func (n *Node) openIngress() error {
 	n.ingress, err = proxy.New(proxy.Config{Settings: i.Settings, Netns: n.netns, Sockets: n.cfg.Sockets,
 		Addrs: n.cfg.Node.Addrs, Shared: i.Shared, Front: i.FrontPorts, Default: certificate, Log: n.cfg.Log,
 		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, DNS: i.DNS,
-		Pod: i.Pod, Spool: i.Spool, Budget: i.Budget})
+		Pod: i.Pod, Spool: i.Spool, Budget: i.Budget, Dial: i.Dial})
 	if err != nil {
 		return err
 	}

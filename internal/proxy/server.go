@@ -25,6 +25,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"strings"
@@ -65,6 +66,8 @@ type Config struct {
 	Spool     *spool.Store      // of the process, for buffered requests; nil: one in os.TempDir()
 	Budget    *connlimit.Budget // of the process; nil: the Server has it alone
 	Pod       *Pod              // nil: it runs in the namespace of a node
+	// Dial connects to backends; nil: as any program in Netns does.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
 	Timeouts Timeouts      // zero: those of ingress-nginx
 	Grace    time.Duration // for requests and WebSockets when Run ends; 0: 2 s. A minute where a successor has the ports
@@ -93,6 +96,9 @@ func (c *Config) defaults() error {
 	}
 	if c.Ports == (route.Ports{}) {
 		c.Ports = route.UsualPorts
+	}
+	if c.Dial == nil {
+		c.Dial = c.Netns.DialContext
 	}
 	if c.Log == nil {
 		c.Log = slog.Default()
@@ -175,7 +181,7 @@ func New(cfg Config) (*Server, error) {
 	life, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.Empty())}
 	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
-	dialer := &upstream.Dialer{Netns: cfg.Netns, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
+	dialer := &upstream.Dialer{Dial: cfg.Dial, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
 		Standard: cfg.Engine == route.EngineStandard, Budget: cfg.Budget, Lookup: upstream.LookupAt(cfg.DNS)}
 	dialer.Names = &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Addrs: cfg.Addrs, Plan: s.Plan, Own: s.own,
 		LeadsHere: s.leadsHere}

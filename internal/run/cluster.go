@@ -22,6 +22,7 @@ import (
 	"minato/internal/cluster/nodes"
 	"minato/internal/cluster/scheduler"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 	"minato/internal/node"
 	"minato/internal/route"
 	"minato/internal/run/backup"
@@ -55,9 +56,13 @@ func (u *up) startCluster() error {
 	u.OnClose(stop)
 	writers := statuswriter.API{Client: client, Source: u.builder, Board: u.board, Log: u.opt.Log, Events: events,
 		FormerNetworks: u.cfg.Nodes[0].Former}
+	if err := u.openPolicies(writers); err != nil {
+		return err
+	}
 	if err := u.startServices(writers); err != nil {
 		return err
 	}
+	u.startPolicies()
 	if err := u.startKubelets(); err != nil {
 		return err
 	}
@@ -183,7 +188,7 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxy
 		Node: n.Node, Source: n.View, Board: u.board, Sockets: u.sockets, Log: u.opt.Log.With("node", n.Name),
 		Warn:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
 		Except:  map[model.ServiceName]bool{model.DNSService: true},
-		Metrics: []prometheus.Collector{u.limits},
+		Metrics: []prometheus.Collector{u.limits, u.policies.Collector(n.Name)},
 		Proxy:   &node.Proxy{ServiceCIDRs: u.network.ServiceRanges(), IPv4Only: !u.cfg.HasIPv6(), Localhost: true},
 		DNS:     n.DNS, LoadBalancer: &node.LoadBalancer{Alone: u.cfg.Host, SessionChanged: events.RecordSession,
 			AwaitTurn: u.fleet.AwaitTurn,
@@ -192,6 +197,9 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxy
 			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain,
 			DNS:    u.cfg.UpstreamDNS,
 			Budget: u.limits.Budget},
+	}
+	if u.cfg.NetworkPolicy != netpol.Off {
+		c.Ingress.Dial = u.policies.Dialer(netns.At(n.Netns))
 	}
 	if n.Heartbeat != nil {
 		c.Metrics = append(c.Metrics, n.Heartbeat)
@@ -298,7 +306,7 @@ func (u *up) startControl(pods func(context.Context) *kube.Pods) error {
 	}
 	answers := control.Backend(control.Config{Instance: u.inst, Settings: u.cfg, Source: u.builder, Board: u.board,
 		Fleet: u.fleet, Network: u.network, Except: map[model.ServiceName]bool{model.DNSService: true}, Pods: pods,
-		Log: u.opt.Log})
+		Policies: u.policies.Enforcer, Log: u.opt.Log})
 	answers.Hold = u.holdKubelets
 	answers.Images, answers.Load = loader.Names, loader.Load
 	answers.RemoveImage = garbage.Remover{Store: u.images, Runtime: runtime, Images: unpacked,

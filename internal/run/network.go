@@ -12,6 +12,7 @@ import (
 	"minato/internal/cluster/kubeconfig"
 	"minato/internal/cluster/nodes"
 	"minato/internal/dataplane/nftables/kernel"
+	policykernel "minato/internal/dataplane/policy/kernel"
 	"minato/internal/dns"
 	"minato/internal/dns/listen"
 	"minato/internal/model"
@@ -158,7 +159,8 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		c.Families = append(c.Families, family)
 	}
 	if cfg.Host {
-		c.DataPath = nodes.DataPath{Tables: []string{kernel.DefaultTable, listen.RedirectTable}, Addrs: cfg.DNSAddrs()}
+		c.DataPath = nodes.DataPath{Addrs: cfg.DNSAddrs(),
+			Tables: append([]string{kernel.DefaultTable, listen.RedirectTable}, policykernel.Tables()...)}
 	}
 	for i, n := range cfg.Nodes {
 		c.Nodes = append(c.Nodes, nodes.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: cfg.NodePodCIDRs(i), Host: cfg.Host})

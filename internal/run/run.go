@@ -7,6 +7,7 @@
 //	runtime.go   containerd, with images and pod attachment
 //	service.go   prepares for a lack of memory, a logout and a shutdown
 //	logs.go      rotates the logs
+//	policies.go  enforces NetworkPolicies
 //	cluster.go   everything that watches the API: controllers, and the Service layer and kubelet of each node
 //
 // It has no rules of its own. Each component is described in its own package.
@@ -99,6 +100,7 @@ type up struct {
 	containerd  *containerd.Daemon
 	images      *images.Store
 	api         atomic.Pointer[apiserver.Server]
+	policies    enforcer
 }
 
 // Up starts the instance, and returns when its nodes are ready. The instance ends with ctx. After an error, pods that
@@ -110,6 +112,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	}
 	u := &up{inst: inst, cfg: cfg, opt: opt, Progress: progress.To(opt.Progress), builder: source.NewBuilder(),
 		board: new(status.Board), limits: connlimit.New(opt.Log, baseMemory)}
+	u.policies.ready = make(chan struct{})
 	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.Spare}, opt.Log)
 	u.Say("minato: instance %s, %s, state in %s", inst.Name, plural.Of(len(cfg.Nodes), "node"), inst.StateDir)
 	unlock, replaced, err := u.acquire(ctx)
@@ -186,6 +189,7 @@ func (u *up) start() error {
 	if err != nil {
 		return err
 	}
+	u.awaitPolicies()
 	for _, f := range u.board.Findings() {
 		if f.Broken {
 			u.Say("  problem: %s", f.Text)

@@ -46,7 +46,7 @@ func (u *up) startRuntime() (err error) {
 		return err
 	}
 	u.runHTTP("pod attachment", socket, cni.Handler(attach.Attacher{Network: u.network, API: u.apiAddr(), Host: u.cfg.Host,
-		Services: u.cfg.ServiceCIDRs()}, u.opt.Log))
+		Services: u.cfg.ServiceCIDRs(), Policies: u.policies.await}, u.opt.Log))
 	c := u.containerdConfig()
 	c.RegistryHosts = u.cfg.RegistryHosts
 	c.Mirror, c.MirrorAuth = "http://"+mirror.Addr().String(), authorization

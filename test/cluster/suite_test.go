@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 var (
 	reports = flag.String("reports", "", "run upstream's conformance specs, and write their reports to this folder")
 	focus   = flag.String("focus", "", "a regular expression of the specs to run (default: all that the target needs)")
+	skip    = flag.String("skip", "", "a regular expression of the specs to leave out, with -focus")
 )
 
 // suitePrograms are built for TestConformance alone, beside the tools of go.mod.
@@ -105,6 +107,9 @@ func runSuite(t *testing.T, bin string, from netns.NS, kubeconfig, specs string)
 	cmd := exec.Command(bin+"ginkgo", "--procs="+fmt.Sprint(5*runtime.NumCPU()), "--timeout=6h", seed, "--no-color",
 		"--silence-skips", "--output-dir="+*reports, "--junit-report="+report, "--focus="+specs,
 		bin+"e2e.test", "--", "--kubeconfig="+kubeconfig, "--kubectl-path="+bin+"kubectl", "--dump-logs-on-failure=false")
+	if *focus != "" && *skip != "" {
+		cmd.Args = slices.Insert(cmd.Args, 1, "--skip="+*skip)
+	}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := netnstest.Start(from, cmd); err != nil {
 		t.Fatal(err)

@@ -46,6 +46,7 @@ func TestLinux510(t *testing.T) {
 
 func TestLinux61(t *testing.T) {
 	suites := append([]guest.Suite{{Package: "minato/test/netns"},
+		{Package: "minato/internal/dataplane/policy/kernel"},
 		{Package: "minato/internal/loadbalancer/announce/relay"}}, withoutServices...)
 	bootWithSuites(t, guest.Linux61, suites).Test(t, suites...)
 }

@@ -66,6 +66,7 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		}
 	}
 	w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
+	applyPolicy(t, w, "default", "closed", "{}") // the previous release lets everything pass
 	before := objects(t, w)
 
 	ctx, stop := context.WithCancel(t.Context())
@@ -104,4 +105,15 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 	if client.failed > 0 || client.asked < 10 {
 		t.Errorf("%d of %d connections failed, the last with: %v", client.failed, client.asked, client.last)
 	}
+
+	// An earlier release knows no table for policies, so it gets the cluster without one.
+	for _, mode := range []string{"enforce", "off"} {
+		mustVerb(t, w, "up", "--replace", "--detach", "--network-policy", mode)
+	}
+	w.Minato = previous
+	mustVerb(t, w, "up", "--replace", "--detach")
+	w.Kubectl(t, "rollout", "restart", "deployment", "web")
+	w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
+	w.Must(t, "curl", "-fsS", "--retry", "5", "--retry-all-errors", "-m", "5", client.url)
+	w.Minato = current
 }

@@ -15,8 +15,8 @@ import (
 func lessons(t *testing.T, lang Lang) []Lesson {
 	t.Helper()
 	all, err := Lessons(lang)
-	if err != nil || len(all) != 6 {
-		t.Fatalf("%d lessons in %s, want 6: %v", len(all), lang, err)
+	if err != nil || len(all) != 7 {
+		t.Fatalf("%d lessons in %s, want 7: %v", len(all), lang, err)
 	}
 	return all
 }

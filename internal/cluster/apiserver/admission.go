@@ -72,7 +72,7 @@ func (s *Server) admit(ctx context.Context, authz authorizer.Authorizer) (admiss
 		{defaultingressclass.PluginName, defaultingressclass.Register, ""},
 		{podtopologylabels.PluginName, podtopologylabels.Register, ""},
 		{podresize.PluginName, podresize.Register, ""},
-		{notEnforcedPlugin, registerNotEnforced, ""},
+		{notEnforcedPlugin, s.registerNotEnforced, ""},
 		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicybindings"},
 		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations"},
 		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicybindings"},

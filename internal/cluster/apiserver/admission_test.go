@@ -172,7 +172,7 @@ func TestObjectsThatAreNotEnforcedAreStoredWithAWarning(t *testing.T) {
 			_, err := client.NetworkingV1().NetworkPolicies("default").Create(t.Context(),
 				&networkingv1.NetworkPolicy{ObjectMeta: meta}, metav1.CreateOptions{})
 			return err
-		}, "does not enforce NetworkPolicies"},
+		}, "NetworkPolicies are turned off, so all traffic stays allowed"},
 		"CSIDriver": {func() error {
 			_, err := client.StorageV1().CSIDrivers().Create(t.Context(), &storagev1.CSIDriver{ObjectMeta: meta},
 				metav1.CreateOptions{})

@@ -27,7 +27,7 @@ import (
 	"minato/internal/cluster/apiserver/store"
 )
 
-// Config configures the API. All fields but the last three must be set.
+// Config configures the API. All fields but the last four must be set.
 type Config struct {
 	// Dir is the state folder of the instance. It contains the folders etcd and pki.
 	Dir string
@@ -54,6 +54,8 @@ type Config struct {
 	Notice func(text string)
 	// Seed may change the store before the API reads it. The key of an object is prefix/GROUP/RESOURCE/NAME.
 	Seed func(ctx context.Context, kv clientv3.KV, prefix string) error
+	// PolicyWarning returns the warning for whoever writes a NetworkPolicy; empty if there is none.
+	PolicyWarning func() string
 }
 
 // PortRange is a range of ports that includes First and Last.
@@ -205,6 +207,11 @@ func (s *Server) Definitions() cache.SharedInformer {
 // Objects returns a consistent snapshot of everything in the store.
 func (s *Server) Objects(ctx context.Context) iter.Seq2[store.Object, error] {
 	return s.store.Dump(ctx)
+}
+
+// LastWrite returns the resource version of the last write to a resource such as pods; 0 if there was none since Start.
+func (s *Server) LastWrite(resource string) uint64 {
+	return uint64(s.store.LastWrite(keyPrefix + "/" + resource))
 }
 
 // Stop stops the API, then the store, and waits for both.

@@ -21,9 +21,6 @@ const (
 
 // notEnforced has a warning for each resource that the API stores although nothing in minato acts on it.
 var notEnforced = map[schema.GroupResource]string{
-	networkingv1.Resource(
-		"networkpolicies"): "minato does not enforce NetworkPolicies: this object is stored, but all traffic stays allowed",
-
 	storagev1.Resource("volumeattributesclasses"): noDrivers,
 	storagev1.Resource("volumeattachments"):       noDrivers,
 	storagev1.Resource("csidrivers"):              noDrivers,
@@ -41,22 +38,29 @@ var notEnforced = map[schema.GroupResource]string{
 
 const notEnforcedPlugin = "NotEnforced"
 
-func registerNotEnforced(plugins *admission.Plugins) {
+func (s *Server) registerNotEnforced(plugins *admission.Plugins) {
 	plugins.Register(notEnforcedPlugin, func(io.Reader) (admission.Interface, error) {
-		return notEnforcedWarner{admission.NewHandler(admission.Create, admission.Update)}, nil
+		return notEnforcedWarner{admission.NewHandler(admission.Create, admission.Update), s.cfg.PolicyWarning}, nil
 	})
 }
 
 // notEnforcedWarner is an admission plugin that admits everything, and warns the client about objects that will have no
 // effect.
-type notEnforcedWarner struct{ *admission.Handler }
+type notEnforcedWarner struct {
+	*admission.Handler
+	policies func() string // may be nil
+}
 
-func (notEnforcedWarner) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
+func (w notEnforcedWarner) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	if a.GetSubresource() != "" {
 		return nil
 	}
 	resource := a.GetResource().GroupResource()
-	if text, ok := notEnforced[resource]; ok {
+	text := notEnforced[resource]
+	if resource == networkingv1.Resource("networkpolicies") && w.policies != nil {
+		text = w.policies()
+	}
+	if text != "" {
 		warning.AddWarning(ctx, "", text)
 	}
 	return nil

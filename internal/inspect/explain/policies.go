@@ -1,6 +1,10 @@
 package explain
 
-import "fmt"
+import (
+	"fmt"
+
+	"minato/internal/text/plural"
+)
 
 // The steps of a connection at which NetworkPolicies apply.
 const (
@@ -35,12 +39,21 @@ type PolicyDecision struct {
 	Policies  []string `json:"policies"`         // the one that allows the connection, or else those that isolate the pod
 	Rules     []string `json:"rules,omitempty"`  // of these policies, in words
 	Doubts    []string `json:"doubts,omitempty"` // cases in which an engine decides otherwise
+	// Packets is how many such packets the kernel has denied lately; only in `minato up`.
+	Packets uint64 `json:"deniedPackets,omitempty"`
 }
 
 // Unknown reports whether the decision depends on facts that are missing.
 func (d PolicyDecision) Unknown() bool { return d.Verdict == PolicyUnknown }
 
 func (d PolicyDecision) String() string {
+	if d.Packets == 0 {
+		return d.words()
+	}
+	return d.words() + "; the kernel has counted " + plural.Of(int(d.Packets), "such packet")
+}
+
+func (d PolicyDecision) words() string {
 	to := d.To[0]
 	if len(d.To) > 1 {
 		to += fmt.Sprintf(" and %d more", len(d.To)-1)

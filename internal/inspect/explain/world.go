@@ -5,6 +5,7 @@ import (
 
 	"minato/internal/dns"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 )
 
 // World is the input of an explanation. Snapshot is required, and so is Names if the question contains a name.
@@ -59,12 +60,21 @@ type World struct {
 	// Classes are the IngressClasses of other controllers by name; nil if they are not known.
 	Classes map[string]model.IngressClass
 
-	// Enforced says that the cluster is taken to enforce NetworkPolicies. `minato up` does not.
+	// Enforced says that the cluster is taken to enforce NetworkPolicies.
 	Enforced bool
+	// Engine is that of `minato up`; nil: another one, whose details are not known.
+	Engine *netpol.Engine
+	// Denials returns what the Engine has denied lately. It may be nil.
+	Denials func() (all []netpol.Denial, missed []string)
 	// OtherPolicies are the kinds of other policy APIs that the cluster uses, as Kind.group.
 	OtherPolicies []string
 	// FlannelVXLAN has the nodes that are known to reach the pods of other nodes through this tunnel.
 	FlannelVXLAN map[string]bool
+}
+
+// SetEngine describes `minato up`. The engine is nil for a release that enforces nothing, and without policies.
+func (w *World) SetEngine(e *netpol.Engine) {
+	w.Engine, w.Enforced = e, e != nil && e.Mode == netpol.Enforce
 }
 
 // Names resolves a fully qualified name, without its final dot, as the cluster's DNS does. A dns.View is one.

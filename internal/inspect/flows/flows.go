@@ -43,6 +43,11 @@ type Flow struct {
 	State       string         `json:"state"`
 	LeftSeconds int            `json:"leftSeconds"` // until the kernel forgets the connection, if no more packets come
 	Reason      string         `json:"reason"`
+
+	// These are set if NetworkPolicies deny the connection; see OfDenial.
+	Direction string   `json:"direction,omitempty"`
+	Policies  []string `json:"policies,omitempty"`
+	Packets   uint64   `json:"packets,omitempty"`
 }
 
 // Index finds the Service of a connection. It belongs to one snapshot and remembers earlier choices, so only one

@@ -112,7 +112,7 @@ func (f Flow) row() row {
 		reason += "; seen as " + f.SeenAs.String()
 	}
 	return row{f.Event, [nColumns]string{f.Node, f.Protocol, with(f.Client, f.ClientPod),
-		f.Service + " " + f.Frontend.String(),
+		strings.TrimSpace(f.Service + " " + with(f.Frontend, "")),
 		with(f.Backend, f.BackendPod), cmp.Or(f.State, "-"), fmt.Sprintf("%ds", f.LeftSeconds)}, reason}
 }
 
@@ -120,8 +120,8 @@ func with(a netip.AddrPort, pod string) string {
 	switch {
 	case !a.IsValid():
 		return "-"
-	case pod == "":
-		return a.String()
+	case a.Port() == 0:
+		return strings.TrimSpace(a.Addr().String() + " " + pod)
 	}
-	return a.String() + " " + pod
+	return strings.TrimSpace(a.String() + " " + pod)
 }

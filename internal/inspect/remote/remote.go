@@ -84,7 +84,8 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 	}
 	c.Namespace, c.World.Resolve, c.World.Outside = namespace, resolve(ctx), shell{}
 	if w := &c.World; isInstance(w.Snapshot) {
-		c.Own, w.LocalDNS, w.Front, w.Enforced = true, true, model.IngressService, false
+		c.Own, w.LocalDNS, w.Front = true, true, model.IngressService
+		w.SetEngine(i.Engine)
 	} else if w.Proxy == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
 	}

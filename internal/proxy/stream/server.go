@@ -36,6 +36,7 @@ type Config struct {
 	Sockets *handover.Set
 	Addrs   []netip.Addr
 	Budget  *connlimit.Budget
+	Dial    func(ctx context.Context, network, address string) (net.Conn, error)
 	Connect time.Duration // how long a backend may take to accept a connection
 	// Target returns the port to listen at; 0 if there is none.
 	Target func(*route.Stream) uint16
@@ -240,7 +241,7 @@ func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
 		}
 		var c net.Conn
 		ctx, cancel := context.WithTimeout(s.life, s.cfg.Connect)
-		c, err = s.cfg.Netns.DialContext(ctx, stream.Protocol.String(), all[(first+uint32(n))%uint32(len(all))].String())
+		c, err = s.cfg.Dial(ctx, stream.Protocol.String(), all[(first+uint32(n))%uint32(len(all))].String())
 		if cancel(); err == nil {
 			return c, nil
 		}

@@ -46,7 +46,7 @@ func TestPostIsGuardedAndBounded(t *testing.T) {
 	defer server.Close()
 	plan := route.New(model.Empty())
 	names := Names{Plan: func() *route.Plan { return plan }, Domain: "cluster.local",
-		Dialer: &Dialer{Netns: ns, Life: t.Context(), Connect: time.Minute, Silence: time.Minute,
+		Dialer: &Dialer{Dial: ns.DialContext, Life: t.Context(), Connect: time.Minute, Silence: time.Minute,
 			Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 				if strings.HasPrefix(host, "local.") {
 					return []netip.Addr{netip.MustParseAddr("127.0.0.1")}, nil

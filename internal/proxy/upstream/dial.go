@@ -15,7 +15,6 @@ import (
 	"minato/internal/proxy/nethttp"
 	"minato/internal/proxy/wire"
 	"minato/internal/sys/connlimit"
-	"minato/internal/sys/netns"
 )
 
 // maxIdleTime is how long a connection is kept between requests.
@@ -23,7 +22,7 @@ const maxIdleTime = 55 * time.Second
 
 // Dialer connects to backends. The times count where a route has none of its own.
 type Dialer struct {
-	Netns    netns.NS        // from which it connects, by the route that the node itself has to pods
+	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
 	Life     context.Context // of all dials
 	Connect  time.Duration
 	Silence  time.Duration     // in which a backend sends or takes nothing
@@ -132,7 +131,7 @@ func (d *Dialer) connect(ctx context.Context, owner connlimit.Idler, addr netip.
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
 	defer cancel()
 	defer context.AfterFunc(d.Life, cancel)()
-	c, err := d.Budget.Dial(owner, func() (net.Conn, error) { return d.Netns.DialContext(ctx, "tcp", addr.String()) })
+	c, err := d.Budget.Dial(owner, func() (net.Conn, error) { return d.Dial(ctx, "tcp", addr.String()) })
 	if err != nil {
 		return nil, dialError(addr, err)
 	}

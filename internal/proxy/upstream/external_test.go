@@ -45,7 +45,7 @@ func startOutside(t *testing.T) *outside {
 	go server.Serve(l)
 	t.Cleanup(func() { server.Close() })
 	plan := route.New(model.Empty())
-	d := &Dialer{Netns: ns, Life: t.Context(), Connect: time.Minute, Silence: time.Minute,
+	d := &Dialer{Dial: ns.DialContext, Life: t.Context(), Connect: time.Minute, Silence: time.Minute,
 		Lookup: func(context.Context, string) ([]netip.Addr, error) {
 			o.queries.Add(1)
 			if a, err := netip.ParseAddr(o.answer); err == nil {

@@ -25,7 +25,8 @@ func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 
 // The proxy is in an empty network namespace, so nothing is reached even if the guard is broken.
 func TestNamesOfTheMachineItselfAreNotAsked(t *testing.T) {
-	names := Names{Dialer: &Dialer{Netns: netnstest.Namespace(t, "proxy"), Life: t.Context(), Connect: time.Minute,
+	names := Names{Dialer: &Dialer{Dial: netnstest.Namespace(t, "proxy").DialContext,
+		Life: t.Context(), Connect: time.Minute,
 		Silence: time.Minute, Lookup: LookupAt(nil)}, Plan: func() *route.Plan { return route.New(model.Empty()) }}
 	names.Dialer.Names = &names
 	for _, addr := range []string{"127.0.0.1:80", "localhost:80", "169.254.1.1:80", "[::1]:80", "0.0.0.0:80"} {

@@ -4,12 +4,14 @@ package attach
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 
 	"minato/internal/cluster/cni"
 	"minato/internal/cluster/nodes"
 	"minato/internal/model"
+	"minato/internal/run/policies"
 )
 
 // Attacher is a cni.Attacher for the network of the nodes.
@@ -18,6 +20,8 @@ type Attacher struct {
 	API      netip.AddrPort // where nodes and pods reach the Kubernetes API
 	Host     bool           // the API is at an address of the node
 	Services []netip.Prefix // addresses of Services, which belong to no node
+	// Policies waits until the Enforcer has started. If it has, the context does not matter.
+	Policies func(context.Context) (*policies.Enforcer, error)
 }
 
 // Attach answers the CNI command ADD.
@@ -37,6 +41,9 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 	if err != nil {
 		return nil, err
 	}
+	if err := a.isolate(ctx, r, got); err != nil {
+		return nil, errors.Join(err, a.Detach(ctx, r))
+	}
 	name := got.IfName
 	if name == "" {
 		name = r.IfName // hostNetwork: CNI wants an interface for its addresses
@@ -52,6 +59,22 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 		result.IPs = append(result.IPs, ip)
 	}
 	return result, nil
+}
+
+// isolate applies the NetworkPolicies to a sandbox, in which no process runs yet.
+func (a Attacher) isolate(ctx context.Context, r cni.Request, got nodes.AttachResult) error {
+	if r.HostNetwork {
+		return nil
+	}
+	enforcer, err := a.Policies(ctx)
+	if err != nil {
+		return err
+	}
+	s := model.Sandbox{ID: r.ContainerID, Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName}}
+	for _, addr := range got.Addrs {
+		s.Addrs = append(s.Addrs, addr.Addr())
+	}
+	return enforcer.Attach(ctx, s)
 }
 
 // owner returns the part of the cluster that uses a port of a node; if it is empty, a pod can have the port.
@@ -74,7 +97,15 @@ func (a Attacher) owner(p nodes.PortMapping) string {
 
 // Detach answers the CNI command DEL.
 func (a Attacher) Detach(ctx context.Context, r cni.Request) error {
-	return a.Network.Detach(ctx, attachRequest(r))
+	if err := a.Network.Detach(ctx, attachRequest(r)); err != nil {
+		return err
+	}
+	now, cancel := context.WithCancel(ctx)
+	cancel() // containerd removes sandboxes during its own start, before there is an Enforcer
+	if enforcer, err := a.Policies(now); err == nil {
+		enforcer.Detach(r.ContainerID)
+	}
+	return nil
 }
 
 func attachRequest(r cni.Request) nodes.AttachRequest {

@@ -17,6 +17,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
+	"minato/internal/run/policies"
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/sys/controlsocket"
@@ -32,6 +33,7 @@ type Config struct {
 	Network  *nodes.Network
 	Except   map[model.ServiceName]bool           // Services that the nodes answer by themselves
 	Pods     func(ctx context.Context) *kube.Pods // asks the API, for one question
+	Policies *policies.Enforcer
 	Log      *slog.Logger
 }
 
@@ -84,6 +86,11 @@ func (c control) diff(ctx context.Context, q controlsocket.Query, w io.Writer) (
 			all = append(all, report.Difference{Node: n.Name, Text: d})
 		}
 	}
+	for node, text := range c.Policies.Differences() {
+		if q.Node == "" || q.Node == node {
+			all = append(all, report.Difference{Node: node, Text: text})
+		}
+	}
 	if len(all) > 0 {
 		exit = 1
 	}
@@ -97,7 +104,7 @@ func (c control) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 		return err
 	}
 	cfg := printer.Config{Source: c.Source.Current, Except: c.Except, Only: only, Output: q.Output, Watch: q.Watch,
-		Pods: map[netip.Addr]string{}}
+		Pods: map[netip.Addr]string{}, Denials: c.Policies.Denials, Mode: c.Settings.NetworkPolicy}
 	if q.Node != "" {
 		if _, err := c.Fleet.Named(q.Node); err != nil {
 			return err

@@ -62,6 +62,8 @@ func (c control) world(ctx context.Context, pods *kube.Pods) explain.World {
 	node := c.Fleet.Reachable()
 	w := node.Services.World()
 	w.Pods, w.PodCIDRs, w.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
+	w.SetEngine(c.Policies.Engine())
+	w.Denials = c.Policies.Denials
 	w.FormerNetworks = settings.Nodes[0].Former
 	if node.View.Frozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()

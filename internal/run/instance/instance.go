@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 	"minato/internal/route"
 	"minato/internal/sys/atomicfile"
 	"minato/internal/sys/lockfile"
@@ -249,6 +250,8 @@ type Config struct {
 	RegistryHosts string `json:"registryHosts,omitempty"`
 	// ShutdownGrace limits the grace of pods when the machine shuts down; zero means DefaultShutdownGrace.
 	ShutdownGrace time.Duration `json:"shutdownGrace,omitempty"`
+	// NetworkPolicy is empty until the first start has seen whether the cluster has policies; see netpol.FirstMode.
+	NetworkPolicy netpol.Mode `json:"networkPolicy,omitempty"`
 }
 
 // StateVersion is the version of the state folder's format. It increases whenever older programs can no longer read it.

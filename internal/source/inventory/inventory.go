@@ -7,6 +7,7 @@ package inventory
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -19,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 	"minato/internal/source"
 	"minato/internal/source/kube"
 )
@@ -39,6 +41,7 @@ type Inventory struct {
 	NodesOutside map[netip.Addr]netip.Addr     // the external addresses of nodes, each with the own one of its node
 	KubeProxy    string                        // its configuration file; empty if there is none
 	FlannelVXLAN map[string]bool               // the nodes that reach the pods of other nodes through this tunnel
+	Engine       *netpol.Engine                // of `minato up`, if that has NetworkPolicies
 
 	// Assumed says what was taken for granted about Gateways and routes.
 	Assumed map[model.ObjectRef]model.Assumption
@@ -177,5 +180,9 @@ func (c *collection) addService(o *corev1.Service) {
 	if name == model.DNSService || c.DNS.Name == "" && name.Namespace == model.DNSService.Namespace &&
 		o.Labels[model.DNSLabel] == model.DNSValue && o.Spec.ClusterIP != corev1.ClusterIPNone {
 		c.DNS = name
+	}
+	var e netpol.Engine
+	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[netpol.EngineAnnotation]), &e) == nil {
+		c.Engine = &e
 	}
 }

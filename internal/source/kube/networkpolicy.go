@@ -25,7 +25,8 @@ import (
 	"minato/internal/source"
 )
 
-// NetworkPolicy converts a NetworkPolicy. It adds the API's defaults, so the object may come from a manifest.
+// NetworkPolicy converts a NetworkPolicy. It adds the API's defaults, so the object may come from a manifest. After
+// an error, the result is as much as could be read.
 func NetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
 	var r policyReader
 	types := o.Spec.PolicyTypes
@@ -46,7 +47,7 @@ func NetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
 		p.EgressRules = append(p.EgressRules, r.rule(rule.To, rule.Ports))
 	}
 	if r.err != nil {
-		return model.NetworkPolicy{}, fmt.Errorf("read NetworkPolicy %s/%s: %w", o.Namespace, o.Name, r.err)
+		return p, fmt.Errorf("read NetworkPolicy %s/%s: %w", o.Namespace, o.Name, r.err)
 	}
 	return p, nil
 }

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Flow is a tracked connection in the namespace, in the default conntrack zone.
+// Flow is a tracked connection in the namespace, in the default conntrack zone. For a ping, the port of Src is its id.
 type Flow struct {
 	Family             Family
 	Protocol           uint8
@@ -55,6 +55,8 @@ const (
 	ctaProtoNum     = 1
 	ctaProtoSrcPort = 2
 	ctaProtoDstPort = 3
+	ctaProtoICMPID  = 4 // the type and the code follow
+	ctaProtoICMP6ID = 7
 
 	ctaFilterOrig    = 1
 	ctaFilterReply   = 2
@@ -85,10 +87,19 @@ func (c *Conn) DeleteFlow(flow Flow) error {
 	port := func(typ uint16, a netip.AddrPort) attrs {
 		return attr(typ, binary.BigEndian.AppendUint16(nil, a.Port()))
 	}
+	ports := slices.Concat(port(ctaProtoSrcPort, flow.Src), port(ctaProtoDstPort, flow.Dst))
+	ping := func(id uint16, echoRequest uint8) attrs {
+		return slices.Concat(port(id, flow.Src), u8(id+1, echoRequest), u8(id+2, 0))
+	}
+	switch flow.Protocol {
+	case unix.IPPROTO_ICMP:
+		ports = ping(ctaProtoICMPID, 8)
+	case unix.IPPROTO_ICMPV6:
+		ports = ping(ctaProtoICMP6ID, 128)
+	}
 	req := slices.Concat(nested(ctaTupleOrig,
 		nested(ctaTupleIP, attr(src, flow.Src.Addr().AsSlice()), attr(dst, flow.Dst.Addr().AsSlice())),
-		nested(ctaTupleProto, u8(ctaProtoNum, flow.Protocol), port(ctaProtoSrcPort, flow.Src),
-			port(ctaProtoDstPort, flow.Dst))),
+		nested(ctaTupleProto, u8(ctaProtoNum, flow.Protocol), ports)),
 		u32(ctaID, flow.ID))
 	err := c.request(conntrack|ctDelete, unix.NLM_F_ACK, flow.Family, req, func([]byte) {})
 	return wrap(ignoreMissing(err), "delete flow from %s to %s", flow.Src, flow.Dst)
@@ -167,7 +178,7 @@ func decodeTuple(b []byte) (src, dst netip.AddrPort, protocol uint8) {
 		switch {
 		case t == ctaProtoNum && len(v) == 1:
 			protocol = v[0]
-		case t == ctaProtoSrcPort && len(v) == 2:
+		case (t == ctaProtoSrcPort || t == ctaProtoICMPID || t == ctaProtoICMP6ID) && len(v) == 2:
 			fromPort = binary.BigEndian.Uint16(v)
 		case t == ctaProtoDstPort && len(v) == 2:
 			toPort = binary.BigEndian.Uint16(v)

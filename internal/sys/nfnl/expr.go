@@ -46,6 +46,7 @@ type MetaKey uint32
 
 // The metadata that minato uses. Interface names are 16 bytes, padded with zeros.
 const (
+	MetaIIF        MetaKey = unix.NFT_META_IIF // 0 for a packet that the namespace itself has sent
 	MetaIIFName    MetaKey = unix.NFT_META_IIFNAME
 	MetaOIFName    MetaKey = unix.NFT_META_OIFNAME
 	MetaL4Proto    MetaKey = unix.NFT_META_L4PROTO
@@ -164,6 +165,15 @@ func Dynset(set string, op DynsetOp, key, value Reg, timeoutMS uint64) Expr {
 		u32(unix.NFTA_DYNSET_SREG_KEY, key), u32(unix.NFTA_DYNSET_SREG_DATA, value), timeout)
 }
 
+// CountIn counts the packet in an element of a set, which it adds or keeps from expiring. It ends the rule if the set
+// is full.
+func CountIn(set string, key Reg) Expr {
+	counter := Counter()
+	return expr("dynset", str(unix.NFTA_DYNSET_SET_NAME, set), u32(unix.NFTA_DYNSET_OP, DynsetUpdate),
+		u32(unix.NFTA_DYNSET_SREG_KEY, key), nested(unix.NFTA_DYNSET_EXPR, str(unix.NFTA_EXPR_NAME, counter.Name),
+			nested(unix.NFTA_EXPR_DATA, counter.Data)))
+}
+
 // CtKey is a property of the packet's tracked connection.
 type CtKey uint32
 
@@ -179,6 +189,7 @@ const (
 	CtStateInvalid     = 1 << 0 // belongs to no connection, or lies outside the TCP window
 	CtStateEstablished = 1 << 1
 	CtStateRelated     = 1 << 2
+	CtStateNew         = 1 << 3
 )
 
 // Ct loads a property of the connection.
@@ -253,4 +264,14 @@ func (r Rule) Jump() string {
 // Counter counts the packets and bytes that reach it.
 func Counter() Expr {
 	return expr("counter", u64(unix.NFTA_COUNTER_BYTES, 0), u64(unix.NFTA_COUNTER_PACKETS, 0))
+}
+
+// Packets returns what the Counter of a rule had counted when the rule was read.
+func (r Rule) Packets() (n uint64) {
+	for _, e := range r.Exprs {
+		if e.Name == "counter" {
+			n = U64(Attr(e.Data, unix.NFTA_COUNTER_PACKETS))
+		}
+	}
+	return n
 }

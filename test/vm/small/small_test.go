@@ -11,12 +11,13 @@ import (
 	"minato/test/vm/guest"
 )
 
-// suites install every kind of rule in both families: those for Services, nodes, host ports, relays and iptables.
+// suites install every kind of rule in both families: those for Services, policies, nodes, host ports and others.
 var suites = []guest.Suite{
 	{Package: "minato/internal/dataplane/nftables/rules", Tests: []string{"TestTheKernelAcceptsEveryKindOfRule"}},
 	{Package: "minato/test/netns", Tests: []string{"TestIPv6", "TestNodePortsAtAllAddresses",
 		"TestAConnectionThatBeganBeforeTheRulesGetsThrough"}},
 	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
+	{Package: "minato/internal/dataplane/policy/kernel", Tests: []string{"TestEveryKindOfRuleInBothFamilies", "TestSCTP"}},
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
 	{Package: "minato/internal/cluster/nodes",
 		Tests: []string{"TestAFirewallThatDropsLetsThroughWhatServicesOfAHostNodeSend"}},

@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"minato/internal/cluster/apiserver"
+	"minato/internal/model/netpol"
 )
 
 // Timeout is how long a test waits for any condition. It is long enough for a loaded machine.
@@ -37,7 +38,7 @@ func Config(t testing.TB, dir string) apiserver.Config {
 		Dir: dir, Listeners: []net.Listener{listener}, Advertise: netip.MustParseAddrPort("172.30.0.1:6443"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
 		DNSAddrs:     []netip.Addr{netip.MustParseAddr("10.96.0.10")}, ClusterDomain: "cluster.local",
-		NodePorts: apiserver.PortRange{First: 30000, Last: 32767},
+		NodePorts: apiserver.PortRange{First: 30000, Last: 32767}, PolicyWarning: netpol.Off.Warning,
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if host, _, _ := net.SplitHostPort(addr); !net.ParseIP(host).IsLoopback() {
 				return nil, fmt.Errorf("a test would leave the machine to %s", addr)

@@ -20,6 +20,7 @@ type services struct {
 	etcdserverpb.KVServer
 	etcdserverpb.WatchServer
 	meter   *meter
+	writes  writes
 	running sync.RWMutex // locked for reading by each call
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -27,6 +28,7 @@ type services struct {
 
 func newServices(etcd *etcdserver.EtcdServer, m *meter) *services {
 	s := &services{KVServer: v3rpc.NewKVServer(etcd), WatchServer: v3rpc.NewWatchServer(etcd), meter: m}
+	s.writes.last = map[string]int64{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -71,7 +73,11 @@ func (s *services) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdse
 		return nil, err
 	}
 	defer s.meter.count(r.Success) // upstream's storage writes only in this branch of transactions
-	return s.KVServer.Txn(ctx, r)
+	answer, err := s.KVServer.Txn(ctx, r)
+	if err == nil && answer.Succeeded {
+		s.writes.record(r.Success, answer.Header.Revision)
+	}
+	return answer, err
 }
 
 func (s *services) Watch(stream etcdserverpb.Watch_WatchServer) error {

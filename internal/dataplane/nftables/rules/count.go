@@ -62,8 +62,6 @@ func Forgone(rules []nfnl.Rule) (sum uint64) {
 func outcome(r nfnl.Rule) (verdict string, n uint64) {
 	for _, e := range r.Exprs {
 		switch e.Name {
-		case "counter":
-			n = nfnl.U64(nfnl.Attr(e.Data, unix.NFTA_COUNTER_PACKETS))
 		case "nat":
 			verdict = "forwarded"
 		case "reject":
@@ -74,5 +72,5 @@ func outcome(r nfnl.Rule) (verdict string, n uint64) {
 			}
 		}
 	}
-	return verdict, n
+	return verdict, r.Packets()
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"minato/internal/inspect/explain"
-	"minato/internal/inspect/netpol"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 )
 
 // flow is a connection to one backend.
@@ -64,6 +64,9 @@ const matchesHostNetwork = "pods with hostNetwork count by their labels"
 // ingressViews returns what the engine on the backend's node sees. A node masquerades after it has filtered, so its own
 // pods are judged by the earlier source. There is no view if the source is the pod's own node, which is always allowed.
 func (p *policyCheck) ingressViews(w flow) (views []view) {
+	if p.Engine != nil {
+		return p.ownIngressView(w)
+	}
 	ipv6 := w.to.Addrs.Addr().Is6()
 	add := func(from party, when string) {
 		views = append(views, view{from: from, to: w.to, port: w.port, when: when})
@@ -121,11 +124,15 @@ func (v view) connection(protocol model.Protocol) netpol.Connection {
 // decide judges the first view, and records a doubt for each other view or engine with the opposite result.
 func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, protocol model.Protocol) judgement {
 	j := judgement{Decision: netpol.Decision{Allowed: netpol.Yes}, direction: d}
-	if len(views) == 0 || subject.Pod == nil {
+	if len(views) == 0 || subject.Pod == nil || subject.standIn {
 		return j
 	}
 	j.view, j.policies = views[0], p.policies(subject.Pod.Namespace)
 	if j.Decision = netpol.Decide(j.policies, d, j.connection(protocol)); j.Allowed == netpol.Unknown {
+		return j
+	}
+	if p.Engine != nil {
+		j.needed = []netpol.Connection{j.connection(protocol)}
 		return j
 	}
 	opposite := fmt.Sprintf("%s this %s", map[bool]string{true: "blocks", false: "allows"}[j.Allowed == netpol.Yes], d)
@@ -175,8 +182,8 @@ type denial struct {
 // judge records the decisions about a flow. It returns nil unless one of them denies the connection.
 func (p *policyCheck) judge(step string, w flow) (d *denial) {
 	itself := w.from.Pod != nil && w.from.name == w.to.name && !w.detour()
-	if itself && w.via == "" {
-		return nil // the packets stay in the pod
+	if itself && (w.via == "" || p.Engine != nil) {
+		return nil // the packets stay in the pod, or minato lets them return
 	}
 	both := []judgement{p.decide(netpol.Egress, w.from, p.egressViews(w), w.protocol),
 		p.decide(netpol.Ingress, w.to, p.ingressViews(w), w.protocol)}
@@ -201,7 +208,7 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 // doubtHostNetwork reports the policies that would block a flow if they applied to pods with hostNetwork.
 func (p *policyCheck) doubtHostNetwork(w flow) {
 	for i, end := range []party{w.from, w.to} {
-		if end.host == nil || !p.Enforced {
+		if end.host == nil || !p.Enforced || p.Engine != nil {
 			continue
 		}
 		d, v := netpol.Egress, view{from: *end.host, to: w.to, port: w.port}
@@ -236,6 +243,9 @@ func (w flow) hints(j judgement) (hints []string) {
 		if w.from.node == "" {
 			hints[0] += "; externalTrafficPolicy: Local keeps the client's address"
 		}
+	}
+	if hint := j.standInHint(); hint != "" {
+		hints = append(hints, hint)
 	}
 	port, addr := j.view, j.view
 	port.port = w.asked.Port()
@@ -272,6 +282,7 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 	}
 	if to := &p.report.Decisions[i].To; len(*to) == 0 || (*to)[len(*to)-1] != j.to.name {
 		*to = append(*to, j.to.name)
+		p.report.Decisions[i].Packets += p.deniedPackets(j, protocol)
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
-	"minato/internal/inspect/netpol"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 )
 
 // party is a client or a server, as NetworkPolicies know it.
@@ -20,6 +20,8 @@ type party struct {
 	node string     // empty outside the cluster
 	pod  *model.Pod // nil if it is no pod, or an unknown one
 	host *party     // for a pod with hostNetwork, which counts as its node: the same as an ordinary pod
+
+	standIn bool // see netpol.StandIn
 }
 
 func (p party) isNode() bool { return p.Pod == nil && p.node != "" }
@@ -43,8 +45,14 @@ func NewFacts(w *cause.Cluster) *Facts {
 		if namespace == "" {
 			return nil
 		}
-		return slices.SortedFunc(slices.Values(w.Pods.NetworkPolicies(namespace)),
+		all := slices.SortedFunc(slices.Values(w.Pods.NetworkPolicies(namespace)),
 			func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) })
+		for i, p := range all {
+			if w.Engine != nil && slices.Contains(w.Engine.Closed, p.Namespace+"/"+p.Name) {
+				all[i] = netpol.Closed(p)
+			}
+		}
+		return all
 	})
 	f.podsByName = remember(func(namespace string) map[string]*model.Pod {
 		pods, byName := f.podsIn(namespace), map[string]*model.Pod{}
@@ -185,6 +193,8 @@ func (f *Facts) inFamily(p party, ipv6 bool) party {
 	n := f.world.Snapshot.NodeNamed(p.node)
 	cidr, hasRange := f.podRange(p.node, ipv6)
 	switch {
+	case p.standIn && hasRange:
+		p.Addrs = single(netpol.ProxyAddr(cidr))
 	case p.pod != nil:
 		p.Addrs = f.inside(p.pod.AddrOf(ipv6), ipv6)
 	case p.isNode() && n != nil:
@@ -204,6 +214,9 @@ func (f *Facts) inFamily(p party, ipv6 bool) party {
 // server returns the pod, node or machine that has the address of a backend.
 func (f *Facts) server(b explain.Choice) party {
 	a := b.Addr.Addr()
+	if f.isOwnDNS(a) {
+		return f.ownDNS(a)
+	}
 	p := party{name: a.String()}
 	if n := f.world.Snapshot.LocalNode(a); b.Pod != "" {
 		p = f.podNamed(b.Pod, b.Node)
@@ -242,15 +255,24 @@ func (f *Facts) podAt(a netip.Addr, node string) *model.Pod {
 // usualDNS stands for the DNS pods of a cluster that is not known. They are taken to be those of kubeadm.
 func (f *Facts) usualDNS() party {
 	p := f.somePod("the DNS pods", model.DNSService.Namespace, "")
-	p.Pod.Labels = netpol.Labels{Known: map[string]string{model.DNSLabel: model.DNSValue}}
-	p.Pod.Ports = []model.Port{{Name: "dns", Protocol: model.UDP, Port: 53},
-		{Name: "dns-tcp", Protocol: model.TCP, Port: 53}}
+	p.Pod.Labels, p.Pod.Ports = netpol.Labels{Known: netpol.DNSPod().Labels}, netpol.DNSPod().Ports
 	p.Addrs = anyAddr(false)
 	return p
 }
 
 // ingressProxies returns the Ingress proxies that may pass a request on. There is at least one.
-func (f *Facts) ingressProxies(r *explain.Result) (all []party) {
+func (f *Facts) ingressProxies(r *explain.Result) []party {
+	all := f.proxyHosts(r)
+	for i, p := range all {
+		if f.world.Engine != nil && p.isNode() && p.host == nil {
+			all[i] = f.ownProxy(p.node)
+		}
+	}
+	return all
+}
+
+// proxyHosts returns the pods or nodes in which these proxies run.
+func (f *Facts) proxyHosts(r *explain.Result) (all []party) {
 	for _, b := range r.Backends {
 		if b.Verdict == explain.Delivered {
 			all = append(all, f.server(b))
@@ -264,7 +286,7 @@ func (f *Facts) ingressProxies(r *explain.Result) (all []party) {
 	switch {
 	case len(all) > 0:
 		return all
-	case r.Node != "" && !f.world.Foreign:
+	case r.Node != "" && (!f.world.Foreign || f.world.Engine != nil):
 		return []party{{name: "node " + r.Node, node: r.Node}}
 	case r.Gateway != nil:
 		return []party{{End: netpol.End{Pod: &netpol.Pod{}}, name: "the proxy of the Gateway"}}

@@ -8,11 +8,12 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
-	"minato/internal/inspect/netpol"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 )
 
 // policyCheck applies NetworkPolicies to a finished trace.
@@ -25,6 +26,7 @@ type policyCheck struct {
 	report    explain.PolicyReport
 	index     map[string]int // of report.Decisions, by everything except their servers
 	allowance netpol.Allowance
+	denials   func() []netpol.Denial
 	blocked   bool // an earlier step has failed, and has given the verdict
 	supposed  bool // a note has introduced the cluster that enforces NetworkPolicies
 }
@@ -40,6 +42,10 @@ func Apply(c *cause.Cluster, r *explain.Result, protocol model.Protocol, service
 	}
 	p := policyCheck{Cluster: c, Facts: NewFacts(c), r: r, protocol: protocol, follow: follow,
 		index: map[string]int{}}
+	p.denials = sync.OnceValue(func() []netpol.Denial {
+		all, _ := c.Denials()
+		return all
+	})
 	for _, s := range services {
 		p.preload(s)
 	}
@@ -54,7 +60,7 @@ func Apply(c *cause.Cluster, r *explain.Result, protocol model.Protocol, service
 		}
 		p.meshes(client)
 	}
-	if p.Enforced && len(p.OtherPolicies) > 0 && (reached || len(p.report.Decisions) > 0) {
+	if p.Enforced && p.Engine == nil && len(p.OtherPolicies) > 0 && (reached || len(p.report.Decisions) > 0) {
 		r.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
 			strings.Join(p.OtherPolicies, ", ")))
 	}
@@ -90,6 +96,9 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 	s := p.Snapshot.Service(p.DNS)
 	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.Planned {
 		w := flow{from: p.inFamily(from, false), to: p.usualDNS(), port: 53, protocol: protocol}
+		if s != nil && len(s.ClusterIPs) > 0 && p.Engine != nil {
+			w.from, w.to = p.inFamily(from, s.ClusterIPs[0].Is6()), p.ownDNS(s.ClusterIPs[0])
+		}
 		return []*denial{p.judge(explain.StepDNS, w)}
 	}
 	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNS.Namespace)) == 0 {
@@ -110,7 +119,11 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 
 // connection checks the flows from the client to each backend.
 func (p *policyCheck) connection(client party) {
-	p.backends(p.r.Backends, explain.Dropped, "", func(b explain.Choice) []*denial {
+	backends := p.r.Backends
+	if len(backends) == 0 && p.Engine != nil && p.r.Addr.IsValid() { // the node itself answers
+		backends = []explain.Choice{{Addr: p.r.Addr, Verdict: explain.Delivered, SourceWhy: explain.Unchanged}}
+	}
+	p.backends(backends, explain.Dropped, "", func(b explain.Choice) []*denial {
 		if b.PassesOn && p.Enforced {
 			p.r.Uncheckedf("NetworkPolicies behind an endpoint that is the address of another Service")
 		}
@@ -186,7 +199,9 @@ func (p *policyCheck) hypothesis() string {
 	case p.supposed:
 		return "in such a cluster, "
 	}
-	p.supposed = true
+	if p.supposed = true; p.Engine != nil {
+		return fmt.Sprintf("this cluster has --network-policy %s; in one that enforces NetworkPolicies, ", p.Engine.Mode)
+	}
 	return "minato does not enforce NetworkPolicies; in a cluster that does, "
 }
 
@@ -213,6 +228,9 @@ func (p *policyCheck) finish() {
 		p.r.Advise("to allow the connection%s, apply the YAML below",
 			map[bool]string{false: " in such a cluster"}[p.Enforced])
 	}
+	if p.Engine != nil {
+		p.noteClosed()
+	}
 	if !p.Enforced {
 		if p.report.Allow == "" && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.Unknown) {
 			p.r.Notef("%sthey may block this connection", p.hypothesis())
@@ -230,7 +248,7 @@ func (p *policyCheck) finish() {
 			p.r.Uncheckedf("%s", doubt)
 		}
 	}
-	if slices.ContainsFunc(p.report.Decisions,
+	if p.Engine == nil && slices.ContainsFunc(p.report.Decisions,
 		func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }) {
 		p.r.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. Some engines drop a blocked " +
 			"connection, and others refuse it")

@@ -3,8 +3,8 @@ package policy
 import (
 	"fmt"
 
-	"minato/internal/inspect/netpol"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 )
 
 // ClosedPort says so if NetworkPolicies let no client reach any backend at a port of a Service; empty otherwise.
@@ -32,7 +32,7 @@ func (f *Facts) ClosedPort(s *model.Service, port model.Port) (reason, advice st
 	reason = fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods, because of %s", port.Port,
 		port.Protocol, target, named(policyNames(closed.Policies)))
 	if !f.world.Enforced {
-		reason += " (in a cluster that enforces NetworkPolicies; minato does not)"
+		reason += " (in a cluster that enforces NetworkPolicies; this one does not)"
 	}
 	advice = fmt.Sprintf("add an ingress rule for port %d/%s; `minato explain svc/%s:%d --from pod/NAMESPACE/NAME` "+
 		"prints one", target, port.Protocol, s.Name, port.Port)

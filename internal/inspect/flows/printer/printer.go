@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/inspect/flows"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 )
 
 // Node tracks connections; node.Node is one.
@@ -31,6 +32,10 @@ type Config struct {
 	Pods   map[netip.Addr]string      // names of pods that are clients
 	Output string                     // controlsocket.Text, or a format of objects, one a line
 	Watch  bool                       // print connections as they begin and end, until the context ends or writing fails
+
+	// Denials returns what NetworkPolicies have denied lately, and the nodes whose list is incomplete. It may be nil.
+	Denials func() (all []netpol.Denial, missed []string)
+	Mode    netpol.Mode
 }
 
 // printer writes flows as they come.
@@ -56,6 +61,10 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 			return err
 		}
 	}
+	denials, missed := p.denials()
+	if err := p.printDenials("", denials, missed); err != nil {
+		return err
+	}
 	return p.out.End(None(cfg.Source().Service(cfg.Only)))
 }
 
@@ -74,12 +83,19 @@ func None(svc *model.Service) string {
 
 // watch prints what begins and ends.
 func (p *printer) watch(ctx context.Context) error {
+	earlier, _ := p.denials()
 	if err := p.out.Begin(); err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var nodes sync.WaitGroup
+	if p.Denials != nil {
+		nodes.Go(func() {
+			p.watchDenials(ctx, earlier)
+			stop(nil)
+		})
+	}
 	for _, n := range p.Nodes {
 		nodes.Go(func() {
 			err := n.WatchFlows(ctx, func(event string, t flows.Tracked) {

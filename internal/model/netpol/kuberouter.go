@@ -13,7 +13,7 @@ func KubeRouter(policies []model.NetworkPolicy, d Direction, c Connection, pods 
 	_, peer := d.Ends(c)
 	theirs := decide(policies, d, c, func(p model.NetworkPolicy) Answer {
 		a, reason := c.kubeRouterAllows(p, d, pods)
-		if a != Yes && p.Ingress && p.Egress && peer.selectedBy(p) == Yes {
+		if a != Yes && p.Ingress && p.Egress && peer.SelectedBy(p) == Yes {
 			if opposite, _ := c.kubeRouterAllows(p, other, pods); opposite == Yes {
 				a, reason = Yes, "if a policy selects both pods, it applies the rules of each direction to the other one too"
 			}
@@ -32,11 +32,11 @@ func KubeRouter(policies []model.NetworkPolicy, d Direction, c Connection, pods 
 // kubeRouterAllows is allowedBy as kube-router has it, with the reason for a difference.
 func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 	pods func(string) []model.Pod) (a Answer, why string) {
-	rules, _ := d.rules(p)
+	rules, _ := d.Rules(p)
 	_, peer := d.Ends(c)
 	for _, r := range rules {
 		selected := anyOf(r.Peers, func(q model.PolicyPeer) Answer {
-			return min(answer(!q.Block.IsValid()), peer.is(q, p.Namespace))
+			return min(answer(!q.Block.IsValid()), peer.Is(q, p.Namespace))
 		})
 		peers, ports := peer.isAny(r.Peers, p.Namespace), c.usesAny(r.Ports)
 		if peers == Yes && selected == No && peer.hidden(r.Peers) {
@@ -75,7 +75,7 @@ func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.Polic
 	return !slices.ContainsFunc(pods(c.To.Pod.Namespace), func(pod model.Pod) bool {
 		server := End{Pod: &Pod{Namespace: c.To.Pod.Namespace, NamespaceLabels: c.To.Pod.NamespaceLabels,
 			Labels: Labels{Known: pod.Labels, Complete: true}}}
-		meant := server.selectedBy(p)
+		meant := server.SelectedBy(p)
 		if d == Egress {
 			meant = server.isAny(r.Peers, p.Namespace)
 		}

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -15,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"sigs.k8s.io/yaml"
 
-	"minato/internal/inspect/netpol"
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 	"minato/internal/source/kube"
 	"minato/test/policies"
 )
@@ -286,12 +287,15 @@ func TestTheSuggestedPolicyAllowsItsConnectionAndChangesNoOther(t *testing.T) {
 		}
 		suggested++
 		chosen := denied[int(seed)*7%len(denied)]
+		isChosen := func(c netpol.Connection) bool {
+			return c.From.Pod == chosen.From.Pod && c.To.Pod == chosen.To.Pod && reflect.DeepEqual(c, chosen)
+		}
 		var a netpol.Allowance
 		a.Add(d, chosen, netpol.Decide(convert(t, before), d, chosen))
 		after := slices.Concat(before, parse(t, a.YAML()))
 		for _, c := range connections {
 			for _, e := range directions {
-				if changed := oracle(before, e, c) != oracle(after, e, c); changed != (c == chosen && e == d) {
+				if changed := oracle(before, e, c) != oracle(after, e, c); changed != (isChosen(c) && e == d) {
 					t.Fatalf("seed %d: %s of %+v has changed: %t\n%s", seed, e, c, changed, a.YAML())
 				}
 			}

@@ -38,7 +38,7 @@ type scope struct {
 // because it would cut all other connections of a pod that is not.
 func (a *Allowance) Add(d Direction, c Connection, denied Decision) {
 	own, peer := d.Ends(c)
-	i := slices.IndexFunc(denied.Policies, func(p model.NetworkPolicy) bool { return own.selectedBy(p) == Yes })
+	i := slices.IndexFunc(denied.Policies, func(p model.NetworkPolicy) bool { return own.SelectedBy(p) == Yes })
 	if denied.Allowed != No || i < 0 {
 		return
 	}

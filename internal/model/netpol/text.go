@@ -3,7 +3,9 @@ package netpol
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 
 	"minato/internal/model"
@@ -11,7 +13,7 @@ import (
 
 // Rules describes the rules of a policy in one direction, one phrase for each.
 func Rules(p model.NetworkPolicy, d Direction) (phrases []string) {
-	rules, _ := d.rules(p)
+	rules, _ := d.Rules(p)
 	for _, r := range rules {
 		var peers, ports []string
 		for _, peer := range r.Peers {
@@ -74,4 +76,33 @@ func describePort(p model.PolicyPort) string {
 		return "all ports of " + p.Protocol.String()
 	}
 	return fmt.Sprintf("%d-%d/%s", p.First, p.Last, p.Protocol)
+}
+
+func (l Labels) String() string {
+	var all []string
+	for _, key := range slices.Sorted(maps.Keys(l.Known)) {
+		all = append(all, key+"="+l.Known[key])
+	}
+	return strings.Join(all, ",")
+}
+
+// MissingLabels returns the labels that the namespace of a pod lacks, so that the first rule whose pod selector matches
+// does not select it. It is empty if there is no such rule, or if the rule asks for another namespace by its name.
+func MissingLabels(policies []model.NetworkPolicy, d Direction, pod *Pod) string {
+	for _, p := range policies {
+		rules, _ := d.Rules(p)
+		for _, r := range rules {
+			for _, peer := range r.Peers {
+				if peer.Namespaces == nil || pod.Labels.match(peer.Pods) != Yes {
+					continue
+				}
+				missing := slices.DeleteFunc(slices.Clone(*peer.Namespaces),
+					func(r model.Requirement) bool { return pod.NamespaceLabels.match(model.Selector{r}) == Yes })
+				if len(missing) > 0 && !slices.ContainsFunc(missing, func(r model.Requirement) bool { return r.Key == NameLabel }) {
+					return missing.String()
+				}
+			}
+		}
+	}
+	return ""
 }

@@ -1,15 +1,13 @@
-// Package netpol decides whether NetworkPolicies allow a connection, and writes a policy that would.
+// Package netpol decides whether NetworkPolicies allow a connection, and writes a policy that would. Both explain and
+// the plan for the kernel read policies through it.
 //
 // It follows the specification of the API, for the packet as a policy engine sees it. The caller knows how Services
 // translate that packet, and which connections no engine sees. Facts may be missing, such as the labels of a client.
 // The answer is Unknown if it depends on them.
-//
-// The package is pure, and enforces nothing.
 package netpol
 
 import (
 	"net/netip"
-	"slices"
 
 	"minato/internal/model"
 )
@@ -51,8 +49,8 @@ const (
 	Ingress Direction = "ingress"
 )
 
-// rules returns the rules of a policy, and whether the policy isolates its pods in this direction.
-func (d Direction) rules(p model.NetworkPolicy) (rules []model.PolicyRule, isolates bool) {
+// Rules returns the rules of a policy, and whether the policy isolates its pods in this direction.
+func (d Direction) Rules(p model.NetworkPolicy) (rules []model.PolicyRule, isolates bool) {
 	if d == Egress {
 		return p.EgressRules, p.Egress
 	}
@@ -103,37 +101,49 @@ func (p *Pod) in(namespace string) Answer {
 type End struct {
 	Pod   *Pod         // nil for a node or a machine outside the cluster
 	Addrs netip.Prefix // its address, or the range in which the address lies
+	Also  []*Pod       // it is a peer wherever one of these is, too
+	Rest  bool         // its address lies in no block that is narrower than Addrs
 }
 
 func (e End) within(block netip.Prefix) Answer {
 	if block.Overlaps(e.Addrs) && block.Bits() > e.Addrs.Bits() {
-		return Unknown
+		return min(Unknown, answer(!e.Rest))
 	}
 	return answer(block.Overlaps(e.Addrs))
 }
 
-func (e End) selectedBy(p model.NetworkPolicy) Answer {
+// SelectedBy reports whether a policy applies to the end.
+func (e End) SelectedBy(p model.NetworkPolicy) Answer {
 	if e.Pod == nil {
 		return No
 	}
 	return min(e.Pod.in(p.Namespace), e.Pod.Labels.match(p.Pods))
 }
 
-// is reports whether the end is a peer of a policy in a namespace.
-func (e End) is(p model.PolicyPeer, namespace string) Answer {
-	switch {
-	case p.Block.IsValid():
+// Is reports whether the end is a peer of a policy in a namespace.
+func (e End) Is(p model.PolicyPeer, namespace string) Answer {
+	if p.Block.IsValid() {
 		return min(e.within(p.Block), anyOf(p.Except, e.within).not())
-	case e.Pod == nil:
-		return No
-	case p.Namespaces == nil:
-		return min(e.Pod.in(namespace), e.Pod.Labels.match(p.Pods))
 	}
-	return min(e.Pod.NamespaceLabels.match(*p.Namespaces), e.Pod.Labels.match(p.Pods))
+	a := e.Pod.is(p, namespace)
+	for _, other := range e.Also {
+		a = max(a, other.is(p, namespace))
+	}
+	return a
+}
+
+func (p *Pod) is(peer model.PolicyPeer, namespace string) Answer {
+	switch {
+	case p == nil:
+		return No
+	case peer.Namespaces == nil:
+		return min(p.in(namespace), p.Labels.match(peer.Pods))
+	}
+	return min(p.NamespaceLabels.match(*peer.Namespaces), p.Labels.match(peer.Pods))
 }
 
 func (e End) isAny(peers []model.PolicyPeer, namespace string) Answer {
-	return max(answer(len(peers) == 0), anyOf(peers, func(p model.PolicyPeer) Answer { return e.is(p, namespace) }))
+	return max(answer(len(peers) == 0), anyOf(peers, func(p model.PolicyPeer) Answer { return e.Is(p, namespace) }))
 }
 
 // Connection is the first packet of a connection.
@@ -143,28 +153,34 @@ type Connection struct {
 	Protocol model.Protocol
 }
 
-// usesAny reports whether the connection goes to one of the ports. A name is that of a port of the server.
-func (c Connection) usesAny(ports []model.PolicyPort) Answer {
-	return max(answer(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Answer {
-		switch {
-		case p.Protocol != c.Protocol:
-			return No
-		case p.Name == "":
-			return answer(p.First <= c.Port && c.Port <= p.Last)
-		case c.To.Pod == nil:
-			return No
-		case slices.Contains(c.To.Pod.Ports, model.Port{Name: p.Name, Protocol: c.Protocol, Port: c.Port}):
-			return Yes
-		case c.To.Pod.Labels.Complete:
-			return No
+// Numbers returns the ranges that a port of a policy stands for. A name is that of a port of the server, which is nil
+// unless it is a pod.
+func Numbers(p model.PolicyPort, server *Pod) (ranges []model.PolicyPort) {
+	if p.Name == "" {
+		return []model.PolicyPort{p}
+	}
+	if server != nil {
+		for _, own := range server.Ports {
+			if own.Name == p.Name && own.Protocol == p.Protocol {
+				ranges = append(ranges, model.PolicyPort{Protocol: p.Protocol, First: own.Port, Last: own.Port})
+			}
 		}
-		return Unknown
+	}
+	return ranges
+}
+
+// usesAny reports whether the connection goes to one of the ports.
+func (c Connection) usesAny(ports []model.PolicyPort) Answer {
+	within := func(p model.PolicyPort) Answer { return answer(p.First <= c.Port && c.Port <= p.Last) }
+	return max(answer(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Answer {
+		unseen := p.Name != "" && c.To.Pod != nil && !c.To.Pod.Labels.Complete
+		return min(answer(p.Protocol == c.Protocol), max(anyOf(Numbers(p, c.To.Pod), within), min(Unknown, answer(unseen))))
 	}))
 }
 
 // allowedBy reports whether a rule of a policy allows the connection.
 func (c Connection) allowedBy(p model.NetworkPolicy, d Direction) Answer {
-	rules, _ := d.rules(p)
+	rules, _ := d.Rules(p)
 	_, peer := d.Ends(c)
 	return anyOf(rules, func(r model.PolicyRule) Answer {
 		return min(c.usesAny(r.Ports), peer.isAny(r.Peers, p.Namespace))
@@ -198,8 +214,8 @@ func decide(policies []model.NetworkPolicy, d Direction, c Connection,
 	var selecting []model.NetworkPolicy
 	isolated, best, worst := No, No, Yes
 	for _, p := range policies {
-		selected := subject.selectedBy(p)
-		if _, isolates := d.rules(p); !isolates || selected == No {
+		selected := subject.SelectedBy(p)
+		if _, isolates := d.Rules(p); !isolates || selected == No {
 			continue
 		}
 		allowed := allows(p)

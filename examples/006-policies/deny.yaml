@@ -1,0 +1,7 @@
+# Isolates all pods of the namespace, in both directions.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: deny-all}
+spec:
+  podSelector: {}
+  policyTypes: [Ingress, Egress]

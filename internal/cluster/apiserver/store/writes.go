@@ -1,0 +1,38 @@
+package store
+
+import (
+	"bytes"
+	"sync"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// writes has the revision of the last write below each folder of the second level, such as /registry/pods.
+type writes struct {
+	mu   sync.Mutex
+	last map[string]int64
+}
+
+func (w *writes) record(ops []*etcdserverpb.RequestOp, revision int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, op := range ops {
+		key := op.GetRequestPut().GetKey()
+		if key == nil {
+			key = op.GetRequestDeleteRange().GetKey()
+		}
+		if parts := bytes.SplitN(key, []byte("/"), 4); len(parts) == 4 {
+			folder := string(key[:len(key)-len(parts[3])-1])
+			w.last[folder] = max(w.last[folder], revision)
+		}
+	}
+}
+
+// LastWrite returns the revision of the last write below a folder such as /registry/pods; 0 if there was none since
+// Start. A watch that has reached it has missed nothing that a client was told.
+func (s *Store) LastWrite(folder string) int64 {
+	w := &s.services.writes
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.last[folder]
+}

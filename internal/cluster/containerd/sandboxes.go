@@ -1,0 +1,51 @@
+package containerd
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"minato/internal/model"
+)
+
+// Sandboxes returns the sandboxes that have addresses.
+func (d *Daemon) Sandboxes(ctx context.Context) (all []model.Sandbox, err error) {
+	runtime, err := d.files.connect(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("connect to containerd: %w", err)
+	}
+	defer runtime.Close(ctx)
+	list, err := runtime.ListPodSandbox(ctx, nil)
+	if err != nil {
+		return nil, fmt.Errorf("list the sandboxes: %w", err)
+	}
+	for _, listed := range list {
+		answer, err := runtime.PodSandboxStatus(ctx, listed.Id, false)
+		if status.Code(err) == codes.NotFound {
+			continue
+		}
+		if err != nil {
+			d.cfg.Log.Warn("a sandbox cannot be read; with NetworkPolicies, its pod has no network", "error", err)
+			continue
+		}
+		pod, network := listed.GetMetadata(), answer.GetStatus().GetNetwork()
+		s := model.Sandbox{ID: listed.Id, UID: pod.GetUid(),
+			Pod: model.ObjectName{Namespace: pod.GetNamespace(), Name: pod.GetName()}}
+		texts := []string{network.GetIp()}
+		for _, more := range network.GetAdditionalIps() {
+			texts = append(texts, more.GetIp())
+		}
+		for _, text := range texts {
+			if a, err := netip.ParseAddr(text); err == nil {
+				s.Addrs = append(s.Addrs, a)
+			}
+		}
+		if len(s.Addrs) > 0 {
+			all = append(all, s)
+		}
+	}
+	return all, nil
+}

@@ -1,0 +1,125 @@
+package policy
+
+import (
+	"iter"
+	"net/netip"
+	"slices"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// Elements yields all elements that the kernel has after the last step.
+func (p *Plan) Elements() iter.Seq[Element] {
+	return func(yield func(Element) bool) {
+		for _, l := range p.subjects.grants.lists {
+			for e := range l.ports.elements(l.id) {
+				if !yield(e) {
+					return
+				}
+			}
+		}
+		for _, s := range p.subjects.all {
+			for c, l := range s.grants {
+				if !yield(grantElement(s, c, l)) {
+					return
+				}
+			}
+		}
+		for _, a := range p.peers.addresses {
+			if !yield(a.peerElement()) || a.isPod && !yield(a.podElement()) {
+				return
+			}
+		}
+	}
+}
+
+// HasPod reports whether a pod has an address.
+func (p *Plan) HasPod(addr netip.Addr) bool {
+	a := p.peers.at(addr)
+	return a != nil && a.isPod
+}
+
+// Allows reports whether the policies of a pod let it have a connection with a peer. An unknown pod may have none.
+func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.Protocol, port uint16) bool {
+	if !p.HasPod(pod) {
+		return false
+	}
+	s := p.peers.at(pod).subjects.of(d)
+	if s == nil || pod == peer {
+		return true
+	}
+	open := s.grants[nil]
+	for bits := peer.BitLen(); bits >= 0; bits -= Stride {
+		if other := p.peers.addresses[netip.PrefixFrom(peer, bits).Masked()]; other != nil {
+			if own := s.grants[other.class]; own != nil {
+				open = own
+			}
+			break
+		}
+	}
+	return open != nil && open.ports.has(portNumber(protocol, port))
+}
+
+// Isolating returns the policies that isolate a pod, as NAMESPACE/NAME.
+func (p *Plan) Isolating(d netpol.Direction, pod netip.Addr) (names []string) {
+	if a := p.peers.at(pod); a != nil && a.subjects.of(d) != nil {
+		for _, by := range a.subjects.of(d).sides[0].policies {
+			names = append(names, by.Namespace+"/"+by.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// MaxWeight is the largest Weight that one policy may have.
+const MaxWeight = 20_000
+
+// Weight is the number of elements that a policy needs for one pod, if each of its selectors matches one class. It
+// counts no further than MaxElements.
+func Weight(p *model.NetworkPolicy) (n int) {
+	for _, d := range directions() {
+		rules, isolates := d.Rules(*p)
+		for _, r := range rules {
+			if !isolates || n > MaxElements {
+				break
+			}
+			for range ports(nil).with(r.Ports, nil).merged().elements(0) {
+				n++
+			}
+			for _, peer := range r.Peers {
+				if !peer.Block.IsValid() {
+					n++
+				}
+				for range pieces(peer) {
+					n++
+				}
+			}
+			if len(r.Peers) == 0 {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// Heaviest returns the policy with the largest Weight among those of the subject with the most elements. It returns nil
+// if no policy grants anything.
+func (p *Plan) Heaviest() (heaviest *model.NetworkPolicy) {
+	var worst *subject
+	for _, s := range p.subjects.all {
+		if worst == nil || s.cost > worst.cost {
+			worst = s
+		}
+	}
+	if worst == nil {
+		return nil
+	}
+	most := 0
+	for _, candidate := range worst.sides[0].policies {
+		if n := Weight(candidate.NetworkPolicy); n > most {
+			heaviest, most = candidate.NetworkPolicy, n
+		}
+	}
+	return heaviest
+}

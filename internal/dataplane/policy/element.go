@@ -1,0 +1,60 @@
+package policy
+
+import "net/netip"
+
+// Set is one of the sets in the comment of the package.
+type Set string
+
+// The sets.
+const (
+	Pod   Set = "pod"
+	Peer  Set = "peer"
+	Grant Set = "grant"
+	Port  Set = "port"
+	Page  Set = "page"
+)
+
+// AllPorts is the list that has every port of every protocol. It needs no elements.
+const AllPorts = 1
+
+// Stride divides the lengths of all ranges in Peer, so that an address needs few lookups.
+const Stride = 8
+
+// Element is an element of a set. Pod and Peer have Addrs as their key, and belong to one IP family. The others have
+// Key, and belong to both. The second part of a key of Port and Page is the protocol, times 65536, plus the port.
+type Element struct {
+	Set   Set
+	Addrs netip.Prefix
+	Key   [2]uint32
+	Value [2]uint32
+}
+
+// Op adds or deletes an element.
+type Op struct {
+	Element
+	Delete bool
+}
+
+// Step is one transaction.
+type Step []Op
+
+// output collects the next step, and gives out ids.
+type output struct {
+	step   Step
+	lastID uint32
+	size   int // see MaxElements
+}
+
+func (o *output) newID() uint32 {
+	o.lastID++
+	return o.lastID
+}
+
+func (o *output) add(e Element)    { o.step = append(o.step, Op{e, false}) }
+func (o *output) remove(e Element) { o.step = append(o.step, Op{e, true}) }
+func (o *output) full() bool       { return o.size > MaxElements }
+
+func (o *output) take() (s Step) {
+	s, o.step = o.step, nil
+	return s
+}

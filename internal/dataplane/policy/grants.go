@@ -1,0 +1,81 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+)
+
+// list has the ports of some grants.
+type list struct {
+	id    uint32
+	text  string
+	ports ports
+	users int
+}
+
+// grants keeps the elements of Grant, and makes each list once.
+type grants struct {
+	out   *output
+	lists map[string]*list
+}
+
+func newGrants(out *output) *grants { return &grants{out, map[string]*list{}} }
+
+func grantElement(s *subject, c *class, l *list) Element {
+	e := Element{Set: Grant, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
+	if c != nil {
+		e.Key[1] = c.id
+	}
+	return e
+}
+
+// add makes the grant of a subject for a class, or for anyone. A class that gets no more than anyone needs none.
+func (g *grants) add(s *subject, c *class) {
+	if s.grants[c] != nil || g.out.full() {
+		return
+	}
+	open, before := s.ports(c), g.out.size
+	if anyone := s.grants[nil]; len(open) == 0 || anyone != nil && slices.Equal(anyone.ports, open) {
+		return
+	}
+	l := g.list(open)
+	l.users++
+	s.grants[c] = l
+	g.out.add(grantElement(s, c, l))
+	g.out.size++
+	s.cost += g.out.size - before
+}
+
+func (g *grants) list(open ports) *list {
+	text := fmt.Sprint(open)
+	l := g.lists[text]
+	if l == nil {
+		l = &list{id: AllPorts, text: text, ports: open}
+		if !slices.Equal(open, allPorts()) {
+			l.id = g.out.newID()
+		}
+		g.lists[text] = l
+		for e := range open.elements(l.id) {
+			g.out.add(e)
+			g.out.size++
+		}
+	}
+	return l
+}
+
+func (g *grants) remove(s *subject, c *class) {
+	l := s.grants[c]
+	if l == nil {
+		return
+	}
+	delete(s.grants, c)
+	g.out.remove(grantElement(s, c, l))
+	g.out.size--
+	if l.users--; l.users == 0 {
+		delete(g.lists, l.text)
+		for e := range l.ports.elements(l.id) {
+			g.out.remove(e)
+			g.out.size--
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package policy
+
+import (
+	"iter"
+	"net/netip"
+
+	"minato/internal/model"
+)
+
+// indexed are the things that sets and indexes hold.
+type indexed interface {
+	*policy | *subject | *term | *class | *address
+}
+
+type set[T indexed] map[T]struct{}
+
+func (s set[T]) add(item T) { s[item] = struct{}{} }
+
+// index spares a change the loop over all policies, terms or addresses. An address has a key for each fact about it. A
+// selector has the keys of one of its requirements. So the two share a key if they match.
+type index[T indexed] map[string]set[T]
+
+func (x index[T]) add(keys []string, item T) {
+	for _, key := range keys {
+		if x[key] == nil {
+			x[key] = set[T]{}
+		}
+		x[key].add(item)
+	}
+}
+
+func (x index[T]) remove(keys []string, item T) {
+	for _, key := range keys {
+		if delete(x[key], item); len(x[key]) == 0 {
+			delete(x, key)
+		}
+	}
+}
+
+// under yields the items with one of the keys, some of them twice.
+func (x index[T]) under(keys []string) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		for _, key := range keys {
+			for item := range x[key] {
+				if !yield(item) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// The scopes of labels, besides the names of namespaces.
+const (
+	anywhere    = "*" // of a pod in any namespace
+	ofNamespace = "^"
+)
+
+func labelKey(scope, label, value string) string { return scope + " " + label + "=" + value }
+
+// labelKeys begins with the scope itself, which is the key of selectors that demand no value.
+func labelKeys(scope string, labels map[string]string) []string {
+	keys := append(make([]string, 0, len(labels)+1), scope)
+	for label, value := range labels {
+		keys = append(keys, labelKey(scope, label, value))
+	}
+	return keys
+}
+
+// rangeKey is the key of the narrowest range around a prefix whose length is a multiple of Stride.
+func rangeKey(a netip.Addr, bits int) string {
+	return netip.PrefixFrom(a, bits-bits%Stride).Masked().String()
+}
+
+// selectorKeys returns the keys of a peer. It chooses the requirement whose keys are the least crowded.
+func selectorKeys(p model.PolicyPeer, namespace string, crowd func(key string) int) []string {
+	if p.Block.IsValid() {
+		return []string{rangeKey(p.Block.Addr(), p.Block.Bits())}
+	}
+	selectors := map[string]model.Selector{namespace: p.Pods}
+	if p.Namespaces != nil {
+		namespace, selectors = anywhere, map[string]model.Selector{anywhere: p.Pods, ofNamespace: *p.Namespaces}
+	}
+	best, least := []string{namespace}, -1
+	for scope, selector := range selectors {
+		for _, r := range selector {
+			if r.Not || len(r.Values) == 0 {
+				continue
+			}
+			keys, n := make([]string, len(r.Values)), 0
+			for i, value := range r.Values {
+				keys[i] = labelKey(scope, r.Key, value)
+				n += crowd(keys[i])
+			}
+			if least < 0 || n < least {
+				best, least = keys, n
+			}
+		}
+	}
+	return best
+}

@@ -1,0 +1,92 @@
+//go:build linux
+
+package kernel
+
+import (
+	"encoding/binary"
+	"errors"
+	"net/netip"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/sys/nfnl"
+)
+
+// tables returns the tables that are in force, by node.
+func (a *Applier) tables() map[*node][]layout {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all := map[*node][]layout{}
+	for _, n := range a.nodes {
+		if a.plan != nil {
+			all[n] = n.layouts(n.table)
+		}
+	}
+	return all
+}
+
+// Denials returns what the nodes have denied lately, in no order. missed names the nodes whose list is incomplete.
+func (a *Applier) Denials() (all []netpol.Denial, missed []string) {
+	for n, tables := range a.tables() {
+		whole := true
+		for _, l := range tables {
+			for _, d := range directions() {
+				first := len(all)
+				err := n.conn.Elements(l.id(), l.name, denied(d), func() { all = all[:first] },
+					func(e nfnl.Element) { all = append(all, decodeDenial(n.Name, d, e)) })
+				whole = whole && err == nil && len(all)-first < MaxDenials
+			}
+		}
+		if !whole {
+			missed = append(missed, n.Name)
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i := range all {
+		a.describe(&all[i])
+	}
+	return all, missed
+}
+
+func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial {
+	length := (len(e.Key) - 8) / 2
+	from, _ := netip.AddrFromSlice(e.Key[:length])
+	to, _ := netip.AddrFromSlice(e.Key[length : 2*length])
+	return netpol.Denial{Node: node, Direction: d, From: from, Protocol: model.Protocol(e.Key[2*length]),
+		To: netip.AddrPortFrom(to, binary.BigEndian.Uint16(e.Key[2*length+4:])), Packets: e.Packets,
+		LeftSeconds: int(e.Expires / 1000)}
+}
+
+func (a *Applier) describe(d *netpol.Denial) {
+	if m := a.members[d.From]; m != nil {
+		d.FromPod = m.Name
+	}
+	if m := a.members[d.To.Addr()]; m != nil {
+		d.ToPod = m.Name
+	}
+	pod, peer := d.From, d.To.Addr()
+	if d.Direction == netpol.Ingress {
+		pod, peer = peer, pod
+	}
+	if a.plan != nil && !a.plan.Allows(d.Direction, pod, peer, d.Protocol, d.To.Port()) {
+		d.Policies = a.plan.Isolating(d.Direction, pod)
+	}
+}
+
+// DeniedPackets returns how many packets a node has denied in each direction, since its tables were made.
+func (a *Applier) DeniedPackets(name string) (packets map[netpol.Direction]uint64, err error) {
+	packets = map[netpol.Direction]uint64{netpol.Egress: 0, netpol.Ingress: 0}
+	for n, tables := range a.tables() {
+		for i := 0; n.Name == name && i < len(tables); i++ {
+			for d := range packets {
+				rules, failure := n.conn.Rules(tables[i].id(), tables[i].name, denied(d))
+				for _, r := range rules {
+					packets[d] += r.Packets()
+				}
+				err = errors.Join(err, failure)
+			}
+		}
+	}
+	return packets, err
+}

@@ -1,0 +1,247 @@
+//go:build linux
+
+// Package kernel enforces the plan of package policy on all nodes of an instance. It keeps a table of nftables on each
+// while there are policies, and ends the connections that they forbid. The tables stay when the process ends.
+//
+//	kernel.go   the Applier: takes all nodes through each change, and sets policies aside that do not fit
+//	node.go     the transactions of one node
+//	rules.go    the sets and rules
+//	flows.go    ends forbidden connections
+//	proxy.go    the connections of the Ingress proxy
+//	denials.go  reads what was denied
+package kernel
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/dataplane/policy"
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/sys/nfnl"
+)
+
+// Config is what an Applier works with.
+type Config struct {
+	Nodes []Node
+	Audit bool // count denied packets, but let them pass
+	Log   *slog.Logger
+}
+
+// Applier programs the nodes. It is safe for concurrent use.
+type Applier struct {
+	Proxy
+	cfg   Config
+	nodes []*node
+
+	mu       sync.Mutex
+	policies map[model.ObjectName]*model.NetworkPolicy // as they count
+	members  map[netip.Addr]*policy.Member
+	closed   map[model.ObjectName]string // with the reason; see netpol.Closed
+	plan     *policy.Plan                // nil if there are no policies, or if the kernel may differ
+	settled  bool                        // the kernel has the plan, or rightly has no table
+	narrowed bool                        // open connections may be forbidden by now
+	compared time.Time                   // when all elements were last known to be right
+}
+
+// Open changes nothing yet, so the tables of an earlier process stay in force until the first Update.
+func Open(cfg Config) (*Applier, error) {
+	a := &Applier{cfg: cfg, policies: map[model.ObjectName]*model.NetworkPolicy{},
+		members: map[netip.Addr]*policy.Member{}, closed: map[model.ObjectName]string{}}
+	for _, n := range cfg.Nodes {
+		conn, err := nfnl.Open(n.Netns)
+		if err != nil {
+			a.Close()
+			return nil, fmt.Errorf("node %s: %w", n.Name, err)
+		}
+		if n.Commit == nil {
+			n.Commit = conn.Commit
+		}
+		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit})
+	}
+	return a, nil
+}
+
+// Close leaves the tables in force.
+func (a *Applier) Close() {
+	for _, n := range a.nodes {
+		n.conn.Close()
+	}
+}
+
+// Update returns when the changes are in force on all nodes. After an error, the next call tries again.
+func (a *Applier) Update(c policy.Changes) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c.Policies = maps.Clone(c.Policies)
+	for name, p := range c.Policies {
+		delete(a.closed, name)
+		if a.policies[name] = p; p == nil {
+			delete(a.policies, name)
+		} else if policy.Weight(p) > policy.MaxWeight {
+			c.Policies[name] = a.close(p, fmt.Sprintf("its ports and ranges need more than %d elements", policy.MaxWeight))
+		}
+		a.narrowed = true
+	}
+	for addr, m := range c.Members {
+		a.narrowed = a.narrowed || a.members[addr] != nil
+		if a.members[addr] = m; m == nil {
+			delete(a.members, addr)
+		}
+	}
+	switch {
+	case a.plan == nil && a.settled && len(a.policies) == 0:
+		return nil
+	case a.plan == nil || len(a.policies) == 0:
+		return a.rebuild()
+	}
+	return a.repair(a.apply(a.plan.Update(c)))
+}
+
+// close makes a policy grant nothing, until it changes.
+func (a *Applier) close(p *model.NetworkPolicy, reason string) *model.NetworkPolicy {
+	name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
+	a.closed[name], a.policies[name] = reason, new(netpol.Closed(*p))
+	return a.policies[name]
+}
+
+// Closed returns the policies that grant nothing, each with the reason.
+func (a *Applier) Closed() map[model.ObjectName]string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return maps.Clone(a.closed)
+}
+
+func (a *Applier) apply(steps []policy.Step, err error) error {
+	for i := 0; i < len(steps) && err == nil; i++ {
+		if i > 0 {
+			awaitPackets()
+		}
+		err = a.each(func(n *node) error { return n.apply(steps[i]) })
+	}
+	return err
+}
+
+func (a *Applier) each(do func(*node) error) error {
+	for _, n := range a.nodes {
+		if err := do(n); err != nil {
+			return fmt.Errorf("node %s: %w", n.Name, err)
+		}
+	}
+	return nil
+}
+
+// awaitPackets returns when the kernel has finished all packets that it was working on: the barrier waits for a grace
+// period of RCU.
+func awaitPackets() {
+	const global = 1                                                                // MEMBARRIER_CMD_GLOBAL
+	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0); errno != 0 { // as with nohz_full
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// repair replaces the tables if there is a cause.
+func (a *Applier) repair(cause error) error {
+	if cause == nil {
+		return nil
+	}
+	a.cfg.Log.Warn("replacing the tables for NetworkPolicies", "error", cause)
+	return a.rebuild()
+}
+
+// rebuild plans everything again. While the old and the new tables are both in force, they allow what both allow.
+func (a *Applier) rebuild() error {
+	a.plan, a.settled = nil, false
+	var plan *policy.Plan
+	if len(a.policies) > 0 {
+		var err error
+		if plan, err = a.prepare(); err != nil {
+			return err
+		}
+		awaitPackets() // until every proxy uses its address
+		if err := a.each((*node).activate); err != nil {
+			return err
+		}
+	}
+	others, found := map[*node][]nfnl.Table{}, false
+	err := a.each(func(n *node) (err error) {
+		if plan == nil {
+			n.table = ""
+		}
+		if others[n], err = n.others(); len(others[n]) > 0 && !found {
+			found = true
+			awaitPackets()
+		}
+		return errors.Join(err, n.deactivate(others[n]))
+	})
+	if err == nil && found {
+		awaitPackets()
+		err = a.each(func(n *node) error { return n.delete(others[n]) })
+	}
+	if err == nil {
+		a.plan, a.settled, a.narrowed, a.compared = plan, true, true, time.Now()
+	}
+	return err
+}
+
+// prepare closes the heaviest policies until the others fit into the plan and into the kernel.
+func (a *Applier) prepare() (*policy.Plan, error) {
+	for {
+		plan := policy.New()
+		_, err := plan.Update(policy.Changes{Policies: a.policies, Members: a.members})
+		reason := fmt.Sprintf("all policies together need more than %d elements, and it is the largest", policy.MaxElements)
+		if err == nil {
+			err = a.each(func(n *node) error { return n.prepare(plan) })
+			if !errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE) {
+				return plan, err
+			}
+			reason = "the kernel has no room for it: " + err.Error()
+		}
+		heaviest := plan.Heaviest()
+		if heaviest == nil {
+			return nil, err
+		}
+		a.close(heaviest, reason)
+	}
+}
+
+// compareEvery is how often Tend compares all elements.
+const compareEvery = 5 * time.Minute
+
+// Tend removes unused elements, and repairs what other programs have changed. Call it every second.
+func (a *Applier) Tend() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.plan == nil {
+		return nil
+	}
+	err := a.each((*node).checkRules)
+	if err == nil && a.plan.HasUnused() {
+		awaitPackets()
+		err = a.apply(a.plan.Reap())
+	}
+	if err == nil && time.Since(a.compared) > compareEvery {
+		a.compared, err = time.Now(), a.each(func(n *node) error { return n.compare(a.plan) })
+	}
+	return a.repair(err)
+}
+
+// Differences says how the kernel differs from the plan, by node.
+func (a *Applier) Differences() map[string]string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all := map[string]string{}
+	for i := 0; a.plan != nil && i < len(a.nodes); i++ {
+		if err := a.nodes[i].compare(a.plan); err != nil {
+			all[a.nodes[i].Name], a.compared = err.Error(), time.Time{}
+		}
+	}
+	return all
+}

@@ -1,0 +1,227 @@
+//go:build linux
+
+package kernel
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"minato/internal/dataplane/policy"
+	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
+)
+
+// Node describes a node to the Applier.
+type Node struct {
+	Name     string
+	Netns    netns.NS
+	Families []Family
+	// Commit may be nil. The Applier of Services offers one, so that it does not suspect a change by another program.
+	Commit func(*nfnl.Batch) error
+}
+
+// node writes the tables of one node.
+type node struct {
+	Node
+	conn       *nfnl.Conn
+	audit      bool
+	table      string // the one in use; empty if there is none
+	generation uint32 // of the ruleset at the last check
+}
+
+func (n *node) layouts(table string) (all []layout) {
+	for _, f := range n.Families {
+		all = append(all, layout{f, table, n.audit})
+	}
+	return all
+}
+
+// prepare adds a table with all elements of a plan, which drops nothing yet. It spares a table that is in force.
+func (n *node) prepare(plan *policy.Plan) error {
+	rules, err := n.conn.Rules(n.layouts("")[0].id(), Tables()[0], chainForward)
+	if err != nil {
+		return err
+	}
+	n.table = Tables()[min(len(rules), 1)]
+	b := nfnl.NewBatch()
+	for _, l := range n.layouts(n.table) {
+		table := nfnl.Table{Family: l.id(), Name: l.name, Comment: "minato NetworkPolicies"}
+		b.AddTable(nfnl.Table{Family: l.id(), Name: l.name}) // so that it can be deleted
+		b.DeleteTable(l.id(), l.name)
+		b.AddTable(table)
+		for _, s := range l.sets() {
+			b.AddSet(s)
+		}
+		chains := l.chains()
+		for _, c := range chains {
+			b.AddChain(c.Chain)
+		}
+		for _, c := range chains {
+			if !c.isGate() {
+				c.add(b)
+			}
+		}
+		for set, elements := range l.elements(plan.Elements()) {
+			b.AddElements(l.id(), l.name, set, elements...)
+		}
+	}
+	return n.Commit(b)
+}
+
+// activate puts the prepared table into force.
+func (n *node) activate() error {
+	b := nfnl.NewBatch()
+	for _, l := range n.layouts(n.table) {
+		for _, c := range l.chains() {
+			if c.isGate() {
+				c.add(b)
+			}
+		}
+	}
+	return n.Commit(b)
+}
+
+// others returns the tables that are not in use. They may be those of another release.
+func (n *node) others() (all []nfnl.Table, err error) {
+	for _, l := range n.layouts("") {
+		tables, err := n.conn.Tables(l.id())
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, slices.DeleteFunc(tables,
+			func(t nfnl.Table) bool { return t.Name == n.table || !slices.Contains(Tables(), t.Name) })...)
+	}
+	return all, nil
+}
+
+// deactivate makes the other tables let everything pass. A packet that is under way in a table while that is deleted
+// would find no element, and be dropped.
+func (n *node) deactivate(others []nfnl.Table) error {
+	b := nfnl.NewBatch()
+	for _, t := range others {
+		chains, err := n.conn.Chains(t.Family, t.Name)
+		if err != nil {
+			return err
+		}
+		for _, c := range chains {
+			if (chain{Chain: c}).isGate() {
+				b.FlushChain(c.Family, c.Table, c.Name)
+			}
+		}
+	}
+	return n.Commit(b)
+}
+
+func (n *node) delete(others []nfnl.Table) error {
+	b := nfnl.NewBatch()
+	for _, t := range others {
+		b.DeleteTable(t.Family, t.Name)
+	}
+	return n.Commit(b)
+}
+
+func (n *node) apply(step policy.Step) error {
+	b := nfnl.NewBatch()
+	for _, l := range n.layouts(n.table) {
+		for _, op := range step {
+			for set, e := range l.encode(op.Element) {
+				if op.Delete {
+					b.DeleteElements(l.id(), l.name, set, e)
+				} else {
+					b.AddElements(l.id(), l.name, set, e)
+				}
+			}
+		}
+	}
+	return n.Commit(b)
+}
+
+// encode yields the elements of this table that stand for one of the plan, each with its set.
+func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
+	return func(yield func(string, nfnl.Element) bool) {
+		if e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.DNS.Is6() {
+			return
+		}
+		addr, id, zero := e.Addrs.Addr().AsSlice(), nfnl.Number(e.Key[0]), nfnl.Number(0)
+		value := slices.Concat(zero, nfnl.Number(e.Value[0]))
+		switch set, second := string(e.Set), e.Key[1]; e.Set {
+		case policy.Pod:
+			if yield(set, nfnl.Element{Key: addr, Data: slices.Concat(value, nfnl.Number(e.Value[1]))}) {
+				yield(setSelf, nfnl.Element{Key: slices.Concat(addr, addr)})
+			}
+		case policy.Peer:
+			yield(set, nfnl.Element{Key: slices.Concat(addr, nfnl.Number(uint32(e.Addrs.Bits()))), Data: value})
+		case policy.Grant:
+			yield(set, nfnl.Element{Key: slices.Concat(id, zero, nfnl.Number(second)), Data: value})
+		case policy.Port, policy.Page:
+			yield(set, nfnl.Element{Key: append(id, byte(second>>16), 0, 0, 0, byte(second>>8), byte(second), 0, 0)})
+		}
+	}
+}
+
+func (l layout) elements(all iter.Seq[policy.Element]) map[string][]nfnl.Element {
+	bySet := map[string][]nfnl.Element{}
+	for planned := range all {
+		for set, e := range l.encode(planned) {
+			bySet[set] = append(bySet[set], e)
+		}
+	}
+	return bySet
+}
+
+// checkRules returns an error if another program has removed or added rules, as `nft flush ruleset` does.
+func (n *node) checkRules() error {
+	generation, err := n.conn.Generation()
+	if err != nil || generation == n.generation {
+		return err
+	}
+	for _, l := range n.layouts(n.table) {
+		rules, err := n.conn.Rules(l.id(), l.name, "")
+		if err != nil {
+			return err
+		}
+		tables, err := n.conn.Tables(l.id())
+		if err != nil {
+			return err
+		}
+		want := 0
+		for _, c := range l.chains() {
+			want += len(c.rules)
+		}
+		if len(rules) != want || slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == l.name && t.Dormant }) {
+			return fmt.Errorf("another program has changed table %s %s", l.id(), l.name)
+		}
+	}
+	n.generation = generation
+	return nil
+}
+
+// compare is checkRules for the elements too.
+func (n *node) compare(plan *policy.Plan) error {
+	if err := n.checkRules(); err != nil {
+		return err
+	}
+	for _, l := range n.layouts(n.table) {
+		planned := l.elements(plan.Elements())
+		for _, s := range l.sets() {
+			if s.Flags&nfnl.Dynamic != 0 {
+				continue
+			}
+			want, got := map[string]string{}, map[string]string{}
+			for _, e := range planned[s.Name] {
+				want[string(e.Key)] = string(e.Data)
+			}
+			err := n.conn.Elements(l.id(), l.name, s.Name, func() { clear(got) },
+				func(e nfnl.Element) { got[string(e.Key)] = string(e.Data) })
+			if err != nil {
+				return err
+			}
+			if !maps.Equal(want, got) {
+				return fmt.Errorf("another program has changed set %s of table %s %s", s.Name, l.id(), l.name)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,280 @@
+//go:build linux
+
+package kernel
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/dataplane/policy"
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/sys/nfnl"
+)
+
+// Tables returns the two names of the table. A new one is complete and in force before the old one goes.
+func Tables() []string { return []string{"minato-policy-a", "minato-policy-b"} }
+
+// A node remembers MaxDenials denials for each direction and IP family, each until DenialLife after its last packet.
+const (
+	MaxDenials = 4096
+	DenialLife = 5 * time.Minute
+)
+
+const (
+	setSelf      = "self" // the address of a pod, twice
+	chainForward = "forward"
+	chainStray   = "stray" // packets that neither belong to a connection nor open one
+	chainEnd     = "end"
+)
+
+// denied names the chain for the denied packets of a direction, and the set that remembers them.
+func denied(d netpol.Direction) string { return string(d) + "-denied" }
+
+func directions() []netpol.Direction { return []netpol.Direction{netpol.Egress, netpol.Ingress} }
+
+// Family is an IP family of a node.
+type Family struct {
+	Pods netip.Prefix // of this node
+	DNS  netip.Addr   // of the cluster; the node answers there itself
+}
+
+// layout writes the sets and rules of one table. A rule must not read the registers of the rule before it, so each
+// loads all that it needs: addresses from R0, the subjects from R8, and the key of a port from R12.
+//
+// The data of each map begins with a word that is zero, because nft 1.0.6 aborts when it lists a rule whose key begins
+// with the first word of a lookup. That of a class lies in the middle of the key of a grant.
+type layout struct {
+	Family
+	name  string
+	audit bool
+}
+
+type exprs = []nfnl.Expr
+
+func (l layout) id() nfnl.Family { return nfnl.FamilyOf(l.DNS) }
+func (l layout) words() int      { return l.DNS.BitLen() / 32 }
+
+// load loads the source or the destination address.
+func (l layout) load(destination bool, to int) nfnl.Expr {
+	offset, length := uint32(12), uint32(4*l.words())
+	if l.DNS.Is6() {
+		offset = 8
+	}
+	if destination {
+		offset += length
+	}
+	return nfnl.Payload(nfnl.NetworkHeader, offset, length, nfnl.R(to))
+}
+
+func (l layout) sets() []nfnl.Set {
+	addr, length, mark := nfnl.TypeAddr4, uint32(4*l.words()), nfnl.TypeMark
+	if l.DNS.Is6() {
+		addr = nfnl.TypeAddr6
+	}
+	two, three := nfnl.Concat(mark, mark), nfnl.Concat(mark, mark, mark)
+	port := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
+	all := []nfnl.Set{
+		{Name: string(policy.Pod), Flags: nfnl.Map, KeyType: addr, KeyLen: length, DataType: three, DataLen: 12},
+		{Name: string(policy.Peer), Flags: nfnl.Map, KeyType: nfnl.Concat(addr, mark), KeyLen: length + 4, DataType: two,
+			DataLen: 8},
+		{Name: string(policy.Grant), Flags: nfnl.Map, KeyType: three, KeyLen: 12, DataType: two, DataLen: 8},
+		{Name: string(policy.Port), KeyType: port, KeyLen: 12},
+		{Name: string(policy.Page), KeyType: port, KeyLen: 12},
+		{Name: setSelf, KeyType: nfnl.Concat(addr, addr), KeyLen: 2 * length},
+	}
+	for _, d := range directions() {
+		all = append(all, nfnl.Set{Name: denied(d), Flags: nfnl.Dynamic | nfnl.Timeout, Size: MaxDenials,
+			KeyType: nfnl.Concat(addr, addr, nfnl.TypeProto, nfnl.TypePort), KeyLen: 2*length + 8,
+			DefaultTimeoutMS: uint64(DenialLife.Milliseconds())})
+	}
+	for i := range all {
+		all[i].Family, all[i].Table = l.id(), l.name
+	}
+	return all
+}
+
+// chain is a chain with its rules. A gate is a base chain that filters; without their rules, the table drops nothing.
+type chain struct {
+	nfnl.Chain
+	rules []exprs
+}
+
+func (c chain) isGate() bool { return c.Type == "filter" }
+
+func (l layout) chain(name string, rules ...exprs) chain {
+	return chain{nfnl.Chain{Family: l.id(), Table: l.name, Name: name}, rules}
+}
+
+func (c chain) at(kind string, hook nfnl.Hook, priority int32) chain {
+	c.Type, c.Hook, c.Priority = kind, hook, priority
+	return c
+}
+
+func verdict(code nfnl.VerdictCode, chain string) exprs {
+	return exprs{nfnl.Decide(nfnl.Verdict{Code: code, Chain: chain})}
+}
+
+func is(load nfnl.Expr, op nfnl.CmpOp, value []byte) exprs {
+	return exprs{load, nfnl.Cmp(op, nfnl.R(0), value)}
+}
+
+func masked(load nfnl.Expr, mask []byte, op nfnl.CmpOp, value []byte) exprs {
+	return exprs{load, nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))), nfnl.Cmp(op, nfnl.R(0), value)}
+}
+
+func inState(bits uint32) exprs {
+	return masked(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.Number(bits), nfnl.NotEqual, nfnl.Number(0))
+}
+
+func hasProtocol(p uint8) exprs {
+	return is(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Equal, []byte{p})
+}
+
+// podLink matches packets from a pod for egress, and to a pod for ingress. The names of its links have the greatest
+// length, unlike podman0.
+func podLink(d netpol.Direction) exprs {
+	link := nfnl.MetaIIFName
+	if d == netpol.Ingress {
+		link = nfnl.MetaOIFName
+	}
+	return append(is(nfnl.Meta(link, nfnl.R(0)), nfnl.Equal, []byte(model.PodLinkPrefix)),
+		nfnl.Bitwise(nfnl.R(3), nfnl.R(3), []byte{0, 0, 0xff, 0}, nfnl.Number(0)),
+		nfnl.Cmp(nfnl.NotEqual, nfnl.R(3), nfnl.Number(0)))
+}
+
+// chains returns all chains. Packets are judged after their destination is translated, and before their source is.
+func (l layout) chains() []chain {
+	accept, proxy := verdict(nfnl.Accept, ""), netpol.ProxyAddr(l.Pods).AsSlice()
+	known := slices.Concat(inState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
+	judge := func(d netpol.Direction) exprs { return slices.Concat(podLink(d), verdict(nfnl.Jump, string(d))) }
+	first := append([]exprs{known}, l.strays()...)
+	toDNS := func(op nfnl.CmpOp) exprs { return slices.Concat(is(l.load(true, 0), op, l.DNS.AsSlice()), accept) }
+	return slices.Concat(l.direction(netpol.Egress), l.direction(netpol.Ingress), l.strayChains(), []chain{
+		l.chain(chainForward, slices.Concat(first, []exprs{judge(netpol.Egress), judge(netpol.Ingress)})...).
+			at("filter", nfnl.Forward, nfnl.PriorityFilter+1),
+		l.chain("input", slices.Concat(first, []exprs{toDNS(nfnl.Equal), judge(netpol.Egress)})...).
+			at("filter", nfnl.Input, nfnl.PriorityFilter+1),
+		// Port 53 may be redirected to another one.
+		l.chain("dns", toDNS(nfnl.NotEqual), known, judge(netpol.Egress)).
+			at("filter", nfnl.Prerouting, nfnl.PriorityDNAT-2),
+		// The node reaches its own pods freely, but its proxy does not. So the proxy gets an address of its own.
+		l.chain("proxy-source", slices.Concat(
+			masked(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), nfnl.Number(markBits), nfnl.Equal, nfnl.Number(proxyMark)),
+			is(nfnl.Meta(nfnl.MetaIIF, nfnl.R(0)), nfnl.Equal, nfnl.Number(0)), l.subjects(netpol.Ingress),
+			exprs{nfnl.Immediate(nfnl.R(0), proxy), nfnl.SNAT(l.id(), nfnl.R(0))})).
+			at("nat", nfnl.Postrouting, nfnl.PrioritySNAT-1),
+		l.chain("proxy", known, slices.Concat(is(l.load(false, 0), nfnl.Equal, proxy), judge(netpol.Ingress))).
+			at("filter", nfnl.Postrouting, nfnl.PrioritySNAT+10),
+	})
+}
+
+// strays finds packets from the middle of a connection that conntrack has forgotten. Otherwise such a connection would
+// go on, as a new one in the opposite direction, as soon as its server sends.
+func (l layout) strays() []exprs {
+	if l.audit {
+		return nil
+	}
+	const tcpFlags, syn, ack, sctpChunk, sctpInit = 13, 0x02, 0x10, 12, 1
+	byteAt := func(offset uint32) nfnl.Expr { return nfnl.Payload(nfnl.TransportHeader, offset, 1, nfnl.R(0)) }
+	stray := verdict(nfnl.Jump, chainStray)
+	return []exprs{
+		slices.Concat(inState(^uint32(nfnl.CtStateNew)), stray),
+		slices.Concat(hasProtocol(unix.IPPROTO_TCP), masked(byteAt(tcpFlags), []byte{syn | ack}, nfnl.NotEqual, []byte{syn}),
+			stray),
+		slices.Concat(hasProtocol(unix.IPPROTO_SCTP), is(byteAt(sctpChunk), nfnl.NotEqual, []byte{sctpInit}), stray),
+	}
+}
+
+// strayChains end the stray packets of isolated pods. A reset tells the sender at once, as the other end would.
+func (l layout) strayChains() []chain {
+	var isolated []exprs
+	for _, d := range directions() {
+		isolated = append(isolated, slices.Concat(podLink(d), l.subjects(d),
+			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(rSubjects), make([]byte, 8))}, verdict(nfnl.Goto, chainEnd)))
+	}
+	return []chain{l.chain(chainStray, isolated...), l.chain(chainEnd,
+		slices.Concat(hasProtocol(unix.IPPROTO_TCP), inState(nfnl.CtStateNew), exprs{nfnl.RejectReset()}),
+		verdict(nfnl.Drop, ""))}
+}
+
+const rSubjects, rList = 8, 12
+
+// subjects loads both subjects of the pod whose policies decide.
+func (l layout) subjects(d netpol.Direction) exprs {
+	return exprs{l.load(d == netpol.Ingress, 0), nfnl.LookupMap(string(policy.Pod), nfnl.R(0), nfnl.R(rSubjects-1))}
+}
+
+// direction returns the chains that judge a packet. They return to their caller if it may pass.
+func (l layout) direction(d netpol.Direction) []chain {
+	subject := rSubjects + slices.Index(directions(), d)
+	entry := l.chain(string(d), slices.Concat(l.subjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subject), nfnl.Number(0))},
+		verdict(nfnl.Return, "")))
+	noClass := nfnl.Immediate(nfnl.R(subject+1), make([]byte, 8))
+	anyone := l.chain(string(d)+"-anyone", grants(append(l.subjects(d), noClass), subject, denied(d))...)
+	all := []chain{anyone, l.denials(d)}
+	for bits := l.DNS.BitLen(); bits >= 0; bits -= policy.Stride {
+		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.words()-bits/8)...)
+		class := exprs{l.load(d == netpol.Egress, 0), nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
+			nfnl.Immediate(nfnl.R(l.words()), nfnl.Number(uint32(bits))),
+			nfnl.LookupMap(string(policy.Peer), nfnl.R(0), nfnl.R(subject+1))}
+		name := fmt.Sprint(d, "-", bits)
+		entry.rules = append(entry.rules, slices.Concat(class, verdict(nfnl.Goto, name)))
+		all = append(all, l.chain(name, grants(slices.Concat(l.subjects(d), class), subject, anyone.Name)...))
+	}
+	entry.rules = append(entry.rules, verdict(nfnl.Goto, anyone.Name))
+	return append(all, entry)
+}
+
+// grants returns the rules that let a packet pass if its port is in the list of a grant. key loads the grant's key.
+func grants(key exprs, at int, otherwise string) []exprs {
+	list := slices.Concat(key, exprs{nfnl.LookupMap(string(policy.Grant), nfnl.R(at), nfnl.R(rList-1))})
+	port, pass := nfnl.R(rList+2), verdict(nfnl.Return, "")
+	withPort := slices.Concat(list, exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(rList+1)), destinationPort(port)})
+	return []exprs{
+		slices.Concat(withPort, exprs{nfnl.Lookup(string(policy.Port), nfnl.R(rList))}, pass),
+		slices.Concat(list, exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(rList), nfnl.Number(policy.AllPorts))}, pass),
+		slices.Concat(withPort, exprs{nfnl.Bitwise(port, port, []byte{0xff, 0}, []byte{0, 0}),
+			nfnl.Lookup(string(policy.Page), nfnl.R(rList))}, pass),
+		verdict(nfnl.Goto, otherwise),
+	}
+}
+
+func destinationPort(to nfnl.Reg) nfnl.Expr { return nfnl.Payload(nfnl.TransportHeader, 2, 2, to) }
+
+// denials returns the chain that counts and drops. No policy keeps a pod from itself, even through a Service.
+func (l layout) denials(d netpol.Direction) chain {
+	ends, port := exprs{l.load(false, 0), l.load(true, l.words())}, nfnl.R(2*l.words()+1)
+	c := l.chain(denied(d), slices.Concat(ends, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdict(nfnl.Return, "")))
+	isNew := inState(nfnl.CtStateNew) // unlike neighbour discovery
+	for _, p := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, l.icmp()} {
+		load := destinationPort(port)
+		if p == l.icmp() {
+			load = nfnl.Immediate(port, nfnl.Number(0))
+		}
+		c.rules = append(c.rules, slices.Concat(isNew, hasProtocol(p), ends,
+			exprs{nfnl.Meta(nfnl.MetaL4Proto, port-1), load, nfnl.CountIn(denied(d), nfnl.R(0))}))
+	}
+	if c.rules = append(c.rules, append(isNew, nfnl.Counter())); !l.audit {
+		c.rules = append(c.rules, verdict(nfnl.Drop, ""))
+	}
+	return c
+}
+
+func (f Family) icmp() uint8 {
+	if f.DNS.Is6() {
+		return unix.IPPROTO_ICMPV6
+	}
+	return unix.IPPROTO_ICMP
+}
+
+// add adds the rules of a chain to a batch.
+func (c chain) add(b *nfnl.Batch) {
+	for _, r := range c.rules {
+		b.AddRule(nfnl.Rule{Family: c.Family, Table: c.Table, Chain: c.Name, Exprs: r})
+	}
+}

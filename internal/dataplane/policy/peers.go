@@ -1,0 +1,269 @@
+package policy
+
+import (
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// address is an element of Peer: the address of a member, a part of an ipBlock, or both.
+type address struct {
+	prefix netip.Prefix
+	member *Member
+	blocks int // how often terms need it
+	class  *class
+
+	isPod    bool // it has an element in Pod too
+	subjects pair
+}
+
+func (a *address) end() netpol.End {
+	e := netpol.End{Addrs: a.prefix, Rest: true}
+	if a.member != nil {
+		e.Pod, e.Also = a.member.Pod, a.member.Also
+	}
+	return e
+}
+
+func (a *address) keys() (keys []string) {
+	for bits := 0; bits <= a.prefix.Bits(); bits += Stride {
+		keys = append(keys, rangeKey(a.prefix.Addr(), bits))
+	}
+	if m := a.member; m != nil {
+		for _, pod := range append([]*netpol.Pod{m.Pod}, m.Also...) {
+			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(anywhere, pod.Labels.Known),
+				labelKeys(ofNamespace, pod.NamespaceLabels.Known)[1:])
+		}
+	}
+	return keys
+}
+
+func (a *address) podElement() Element {
+	return Element{Set: Pod, Addrs: a.prefix, Value: [2]uint32{a.subjects[0].number(), a.subjects[1].number()}}
+}
+
+func (a *address) peerElement() Element {
+	return Element{Set: Peer, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
+}
+
+// term is a peer in the rules of some subjects.
+type term struct {
+	id        uint32
+	text      string
+	peer      model.PolicyPeer
+	namespace string
+	keys      []string
+	subjects  set[*subject]
+	classes   set[*class]
+}
+
+func (t *term) matches(a *address) bool { return a.end().Is(t.peer, t.namespace) == netpol.Yes }
+
+// class stands for the addresses that match the same terms, and have the same named ports.
+type class struct {
+	id     uint32
+	text   string
+	terms  []*term
+	server *netpol.Pod // has the named ports
+	users  int
+}
+
+// peers keeps each address in its class.
+type peers struct {
+	out       *output
+	grants    *grants
+	addresses map[netip.Prefix]*address
+	index     index[*address]
+	terms     map[string]*term
+	termIndex index[*term]
+	classes   map[string]*class
+	stale     set[*address] // their class may be wrong
+	unused    set[*class]
+}
+
+func newPeers(out *output, g *grants) *peers {
+	return &peers{out: out, grants: g, addresses: map[netip.Prefix]*address{}, index: index[*address]{},
+		terms: map[string]*term{}, termIndex: index[*term]{}, classes: map[string]*class{}, stale: set[*address]{},
+		unused: set[*class]{}}
+}
+
+func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+
+func (p *peers) at(a netip.Addr) *address { return p.addresses[single(a)] }
+
+// edit changes an address, which it creates if necessary. classify removes those that nothing needs.
+func (p *peers) edit(prefix netip.Prefix, change func(*address)) *address {
+	a := p.addresses[prefix]
+	if a == nil {
+		a = &address{prefix: prefix}
+		p.addresses[prefix] = a
+	} else {
+		p.index.remove(a.keys(), a)
+	}
+	change(a)
+	p.index.add(a.keys(), a)
+	p.stale.add(a)
+	return a
+}
+
+func (p *peers) setMember(addr netip.Addr, m *Member) *address {
+	return p.edit(single(addr), func(a *address) { a.member = m })
+}
+
+// term returns the term for a peer of a policy. Equal peers of different policies share one.
+func (p *peers) term(peer model.PolicyPeer, namespace string) *term {
+	text := fmt.Sprintf("%s %#v", namespace, peer.Pods)
+	if peer.Block.IsValid() {
+		text = fmt.Sprint(peer.Block, peer.Except)
+	} else if peer.Namespaces != nil {
+		text = fmt.Sprintf("%#v %#v", *peer.Namespaces, peer.Pods)
+	}
+	t := p.terms[text]
+	if t == nil {
+		t = &term{id: p.out.newID(), text: text, peer: peer, namespace: namespace, subjects: set[*subject]{},
+			classes: set[*class]{}}
+		t.keys = selectorKeys(peer, namespace, func(key string) int { return len(p.index[key]) + len(p.termIndex[key]) })
+		p.terms[text] = t
+		p.termIndex.add(t.keys, t)
+		p.count(t, 1)
+	}
+	return t
+}
+
+// release removes a subject from the users of a term.
+func (p *peers) release(t *term, s *subject) {
+	if delete(t.subjects, s); len(t.subjects) == 0 {
+		delete(p.terms, t.text)
+		p.termIndex.remove(t.keys, t)
+		p.count(t, -1)
+	}
+}
+
+// count follows a term that has come or gone.
+func (p *peers) count(t *term, by int) {
+	if p.out.full() {
+		return
+	}
+	for prefix := range pieces(t.peer) {
+		p.edit(prefix, func(a *address) { a.blocks += by })
+		p.out.size += by
+	}
+	for a := range p.index.under(t.keys) {
+		if t.matches(a) {
+			p.stale.add(a)
+		}
+	}
+}
+
+// pieces yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.
+func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
+	return func(yield func(netip.Prefix) bool) {
+		if !peer.Block.IsValid() {
+			return
+		}
+		for _, r := range append([]netip.Prefix{peer.Block}, peer.Except...) {
+			free, bytes := -r.Bits()&(Stride-1), r.Masked().Addr().AsSlice()
+			for i := range 1 << free {
+				if i > 0 {
+					bytes[r.Bits()/8]++
+				}
+				if a, _ := netip.AddrFromSlice(bytes); !yield(netip.PrefixFrom(a, r.Bits()+free)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// classify gives the stale addresses their classes.
+func (p *peers) classify() {
+	if len(p.stale) == 0 || p.out.full() {
+		return
+	}
+	for a := range p.stale {
+		var next *class
+		if a.member != nil || a.blocks > 0 {
+			next = p.classOf(a)
+		} else {
+			p.index.remove(a.keys(), a)
+			delete(p.addresses, a.prefix)
+		}
+		if next == a.class {
+			continue
+		}
+		if a.class != nil {
+			p.out.remove(a.peerElement())
+			if a.class.users--; a.class.users == 0 {
+				p.unused.add(a.class)
+			}
+		}
+		if a.class = next; next != nil {
+			next.users++
+			p.out.add(a.peerElement())
+		}
+	}
+	p.stale = set[*address]{}
+}
+
+func (p *peers) classOf(a *address) *class {
+	var terms []*term
+	for t := range p.termIndex.under(a.keys()) {
+		if t.matches(a) {
+			terms = append(terms, t)
+		}
+	}
+	slices.SortFunc(terms, func(a, b *term) int { return int(a.id) - int(b.id) })
+	terms = slices.Compact(terms)
+	server, text := a.end().Pod, []byte(nil)
+	if len(terms) > 0 {
+		text = []byte(namedPorts(server))
+	}
+	for _, t := range terms {
+		text = binary.BigEndian.AppendUint32(text, t.id)
+	}
+	c := p.classes[string(text)]
+	if c == nil {
+		c = &class{id: p.out.newID(), text: string(text), terms: terms, server: server}
+		p.classes[c.text] = c
+		for _, t := range terms {
+			t.classes.add(c)
+			for s := range t.subjects {
+				p.grants.add(s, c)
+			}
+		}
+	}
+	return c
+}
+
+// namedPorts is the same for pods that give the same numbers to names. It ends with a character that no name has.
+func namedPorts(pod *netpol.Pod) (text string) {
+	if pod != nil {
+		for _, port := range pod.Ports {
+			if port.Name != "" {
+				text += fmt.Sprintf("%s %d %d,", port.Name, port.Protocol, port.Port)
+			}
+		}
+	}
+	return text + ";"
+}
+
+func (p *peers) reap() {
+	for c := range p.unused {
+		if c.users > 0 {
+			continue
+		}
+		delete(p.classes, c.text)
+		for _, t := range c.terms {
+			delete(t.classes, c)
+			for s := range t.subjects {
+				p.grants.remove(s, c)
+			}
+		}
+	}
+	p.unused = set[*class]{}
+}

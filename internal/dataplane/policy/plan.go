@@ -1,0 +1,206 @@
+// Package policy plans the set elements with which nodes enforce NetworkPolicies. Package netpol reads the policies.
+//
+// The rules are fixed, and all nodes get the same elements:
+//
+//	pod    address of a pod   -> its subject in each direction; 0: not isolated
+//	peer   range of addresses -> class; the narrowest range counts
+//	grant  subject and class  -> list of ports; class 0 stands for anyone
+//	port   list, protocol and port
+//	page   the same for 256 ports at once
+//
+// A subject stands for the pods that the same policies select. A term is a peer in the rules of a subject. A class
+// stands for the addresses that match the same terms. So one more replica costs two elements, however many policies
+// there are.
+//
+// The meaning of an id never changes, and an unused id stays until Reap. A packet that reads some elements before a
+// change and others after it therefore gets the old or the new verdict.
+package policy
+
+import (
+	"errors"
+	"net/netip"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// MaxElements limits the ranges, grants and ports of all policies together.
+const MaxElements = 250_000
+
+// ErrTooLarge says that a Plan needs more than MaxElements. Only its method Heaviest may be used afterwards.
+var ErrTooLarge = errors.New("the NetworkPolicies need too many elements")
+
+// Member is the pod, or the stand-in, at an address. It is immutable.
+type Member struct {
+	Name    string // for users
+	Pod     *netpol.Pod
+	Also    []*netpol.Pod // see netpol.End
+	StandIn bool          // no policy applies to it
+}
+
+// Changes replace policies and members. nil deletes one.
+type Changes struct {
+	Policies map[model.ObjectName]*model.NetworkPolicy
+	Members  map[netip.Addr]*Member
+}
+
+// Plan follows the policies and members. The work is proportional to the change. Only one goroutine may use it.
+type Plan struct {
+	out      *output
+	policies map[model.ObjectName]*policy
+	selects  index[*policy]
+	peers    *peers
+	subjects *subjects
+}
+
+// policy is one version of a NetworkPolicy.
+type policy struct {
+	*model.NetworkPolicy
+	id   uint32
+	keys []string
+}
+
+// New returns a Plan without policies and members.
+func New() *Plan {
+	out := &output{lastID: AllPorts}
+	grants := newGrants(out)
+	peers := newPeers(out, grants)
+	return &Plan{out: out, policies: map[model.ObjectName]*policy{}, selects: index[*policy]{}, peers: peers,
+		subjects: &subjects{out: out, peers: peers, grants: grants, all: map[string]*subject{}, unused: set[*subject]{}}}
+}
+
+// Update returns the steps that lead to the new plan. All nodes must finish a step before any begins the next. The
+// egress and the ingress of a connection may be on different nodes, so a pod first gets only what both its old and its
+// new policies allow.
+func (p *Plan) Update(c Changes) (steps []Step, err error) {
+	next := func() {
+		if p.peers.classify(); len(p.out.step) > 0 {
+			steps = append(steps, p.out.take())
+		}
+	}
+	// Nothing that exists changes its verdict in the first step.
+	affected := p.setPolicies(c.Policies)
+	for addr, m := range c.Members {
+		if a := p.peers.at(addr); a != nil && a.member != nil {
+			affected[a] = m
+		} else if m != nil {
+			a = p.peers.setMember(addr, m)
+			p.setSubjects(a, p.subjectsOf(m))
+		}
+	}
+	final := map[*address]pair{}
+	for a, m := range affected {
+		if m != nil {
+			final[a] = p.subjectsOf(m)
+		}
+	}
+	next()
+	for a, to := range final {
+		p.setSubjects(a, pair{p.subjects.both(a.subjects[0], to[0]), p.subjects.both(a.subjects[1], to[1])})
+	}
+	next()
+	for a, m := range affected {
+		if m == nil {
+			p.removePod(a)
+		}
+		if m != a.member {
+			p.peers.setMember(a.prefix.Addr(), m)
+		}
+	}
+	next()
+	for a, to := range final {
+		p.setSubjects(a, to)
+	}
+	if next(); p.out.full() {
+		return nil, ErrTooLarge
+	}
+	return steps, nil
+}
+
+// setPolicies returns the members that the old or the new versions select.
+func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) map[*address]*Member {
+	affected := map[*address]*Member{}
+	mark := func(by *policy) {
+		for a := range p.peers.index.under(by.keys) {
+			if affected[a] == nil && by.selects(a.member) {
+				affected[a] = a.member
+			}
+		}
+	}
+	for name, spec := range changed {
+		if old := p.policies[name]; old != nil {
+			mark(old)
+			p.selects.remove(old.keys, old)
+			delete(p.policies, name)
+		}
+		if spec != nil {
+			next := &policy{NetworkPolicy: spec, id: p.out.newID()}
+			next.keys = selectorKeys(model.PolicyPeer{Pods: spec.Pods}, spec.Namespace,
+				func(key string) int { return len(p.selects[key]) + len(p.peers.index[key]) })
+			p.selects.add(next.keys, next)
+			p.policies[name] = next
+			mark(next)
+		}
+	}
+	return affected
+}
+
+func (p *policy) selects(m *Member) bool {
+	return !m.StandIn && netpol.End{Pod: m.Pod}.SelectedBy(*p.NetworkPolicy) == netpol.Yes
+}
+
+// pair has the subjects of a pod, in the order of directions. nil: the pod is not isolated.
+type pair [2]*subject
+
+func directions() [2]netpol.Direction { return [2]netpol.Direction{netpol.Egress, netpol.Ingress} }
+
+func (p pair) of(d netpol.Direction) *subject {
+	if d == netpol.Egress {
+		return p[0]
+	}
+	return p[1]
+}
+
+func (p *Plan) subjectsOf(m *Member) (both pair) {
+	selecting := set[*policy]{}
+	for candidate := range p.selects.under(labelKeys(m.Pod.Namespace, m.Pod.Labels.Known)) {
+		if candidate.selects(m) {
+			selecting.add(candidate)
+		}
+	}
+	for i, d := range directions() {
+		both[i] = p.subjects.of(d, selecting, m.Pod)
+	}
+	return both
+}
+
+func (p *Plan) setSubjects(a *address, to pair) {
+	if a.isPod && a.subjects == to || a.member.StandIn {
+		return
+	}
+	p.removePod(a)
+	a.isPod, a.subjects = true, to
+	p.subjects.use(to, 1)
+	p.out.add(a.podElement())
+}
+
+func (p *Plan) removePod(a *address) {
+	if a.isPod {
+		p.out.remove(a.podElement())
+		p.subjects.use(a.subjects, -1)
+		a.isPod, a.subjects = false, pair{}
+	}
+}
+
+// HasUnused reports whether Reap has work to do.
+func (p *Plan) HasUnused() bool { return len(p.subjects.unused)+len(p.peers.unused) > 0 }
+
+// Reap removes the unused ids. No packet may still be under way that has seen an element from before the last step.
+func (p *Plan) Reap() ([]Step, error) {
+	p.peers.reap()
+	p.subjects.reap()
+	if p.peers.classify(); p.out.full() {
+		return nil, ErrTooLarge
+	}
+	return []Step{p.out.take()}, nil
+}

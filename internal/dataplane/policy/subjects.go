@@ -1,0 +1,171 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// subject stands for the pods that the same policies isolate in one direction, and that have the same named ports.
+type subject struct {
+	id     uint32
+	text   string
+	sides  []*side // each must allow a connection; there are two while its pods change their policies
+	grants map[*class]*list
+	users  int
+	cost   int // elements that were made for it
+}
+
+func (s *subject) number() uint32 {
+	if s == nil {
+		return 0
+	}
+	return s.id
+}
+
+// side has the rules of some policies in one direction.
+type side struct {
+	policies []*policy
+	server   *netpol.Pod // has the named ports; nil for egress, where the peer has them
+	anyone   ports
+	rules    map[*term][][]model.PolicyPort
+}
+
+// ports returns the ports that the subject opens for a class, or for anyone if that is nil.
+func (s *subject) ports(c *class) ports {
+	open := allPorts()
+	for _, side := range s.sides {
+		own := slices.Clone(side.anyone)
+		if c != nil {
+			server := side.server
+			if server == nil {
+				server = c.server
+			}
+			for _, t := range c.terms {
+				for _, rule := range side.rules[t] {
+					own = own.with(rule, server)
+				}
+			}
+		}
+		open = open.and(own.merged())
+	}
+	return open
+}
+
+// subjects makes each subject once.
+type subjects struct {
+	out    *output
+	peers  *peers
+	grants *grants
+	all    map[string]*subject
+	unused set[*subject]
+}
+
+// of returns the subject of a pod that some policies select; nil if none of them isolates it in this direction.
+func (x *subjects) of(d netpol.Direction, selecting set[*policy], pod *netpol.Pod) *subject {
+	var policies []*policy
+	var ids []uint32
+	for p := range selecting {
+		if _, isolates := d.Rules(*p.NetworkPolicy); isolates {
+			policies, ids = append(policies, p), append(ids, p.id)
+		}
+	}
+	if len(policies) == 0 {
+		return nil
+	}
+	if slices.Sort(ids); d == netpol.Egress {
+		pod = nil
+	}
+	text := fmt.Sprint(d, ids, namedPorts(pod))
+	if s := x.all[text]; s != nil {
+		return s
+	}
+	before := x.out.size
+	s := x.create(text, x.side(d, policies, pod))
+	s.cost = x.out.size - before // with the ranges of its new terms
+	return s
+}
+
+func (x *subjects) side(d netpol.Direction, policies []*policy, server *netpol.Pod) *side {
+	s := &side{policies: policies, server: server, rules: map[*term][][]model.PolicyPort{}}
+	for _, p := range policies {
+		rules, _ := d.Rules(*p.NetworkPolicy)
+		for _, r := range rules {
+			if len(r.Peers) == 0 {
+				s.anyone = s.anyone.with(r.Ports, server)
+				if server == nil && slices.ContainsFunc(r.Ports, func(p model.PolicyPort) bool { return p.Name != "" }) {
+					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}} // any pod may have the name
+				}
+			}
+			for _, peer := range r.Peers {
+				t := x.peers.term(peer, p.Namespace)
+				s.rules[t] = append(s.rules[t], r.Ports)
+			}
+		}
+	}
+	s.anyone = s.anyone.merged()
+	return s
+}
+
+// both returns the subject that allows only what two others allow.
+func (x *subjects) both(a, b *subject) *subject {
+	switch {
+	case a == nil || a == b:
+		return b
+	case b == nil:
+		return a
+	}
+	text := fmt.Sprint(a.id, "&", b.id)
+	if s := x.all[text]; s != nil {
+		return s
+	}
+	return x.create(text, slices.Concat(a.sides, b.sides)...)
+}
+
+func (x *subjects) create(text string, sides ...*side) *subject {
+	s := &subject{id: x.out.newID(), text: text, sides: sides, grants: map[*class]*list{}}
+	x.all[text] = s
+	x.grants.add(s, nil)
+	for _, side := range sides {
+		for t := range side.rules {
+			t.subjects.add(s)
+			for c := range t.classes {
+				x.grants.add(s, c)
+			}
+		}
+	}
+	return s
+}
+
+func (x *subjects) use(both pair, by int) {
+	for _, s := range both {
+		if s == nil {
+			continue
+		}
+		if s.users += by; s.users == 0 {
+			x.unused.add(s)
+		}
+	}
+}
+
+func (x *subjects) reap() {
+	for s := range x.unused {
+		if s.users > 0 {
+			continue
+		}
+		delete(x.all, s.text)
+		for c := range s.grants {
+			x.grants.remove(s, c)
+		}
+		for _, side := range s.sides {
+			for t := range side.rules {
+				if _, uses := t.subjects[s]; uses {
+					x.peers.release(t, s)
+				}
+			}
+		}
+	}
+	x.unused = set[*subject]{}
+}

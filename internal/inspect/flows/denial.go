@@ -1,0 +1,48 @@
+package flows
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/text/plural"
+)
+
+// The states of a Flow that NetworkPolicies deny.
+const (
+	Denied  = "denied"
+	Audited = "audited" // it has passed all the same
+)
+
+// OfDenial returns a denial as a Flow. The kernel keeps neither the client's port nor the address before translation.
+func OfDenial(d netpol.Denial, mode netpol.Mode) Flow {
+	f := Flow{Node: d.Node, Protocol: d.Protocol.String(), Client: netip.AddrPortFrom(d.From, 0), ClientPod: d.FromPod,
+		Backend: d.To, BackendPod: d.ToPod, SeenAs: d.From, State: Denied, LeftSeconds: d.LeftSeconds,
+		Direction: string(d.Direction), Policies: d.Policies, Packets: d.Packets}
+	if !slices.Contains([]model.Protocol{model.TCP, model.UDP, model.SCTP}, d.Protocol) {
+		f.Protocol = "icmp"
+	}
+	verb := "denied"
+	if mode == netpol.Audit {
+		f.State, verb = Audited, "would be denied"
+	}
+	by := "NetworkPolicy " + strings.Join(plural.Few(d.Policies, 3), ", ")
+	if len(d.Policies) == 0 {
+		by = "earlier policies, or for a pod that is gone"
+	}
+	f.Reason = fmt.Sprintf("%s %s by %s; %s", d.Direction, verb, by, plural.Of(int(d.Packets), "packet"))
+	return f
+}
+
+// Concerns reports whether a denial is about a backend or a ClusterIP of a Service.
+func Concerns(d netpol.Denial, s *model.Service) bool {
+	for b := range s.AllBackends() {
+		if b.Addr == d.To && b.Protocol == d.Protocol {
+			return true
+		}
+	}
+	return slices.Contains(s.ClusterIPs, d.To.Addr())
+}

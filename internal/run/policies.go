@@ -1,0 +1,102 @@
+package run
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+
+	"minato/internal/dataplane/policy/kernel"
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/run/policies"
+	"minato/internal/source/kube"
+	"minato/internal/statuswriter"
+	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
+)
+
+// enforcer lets the CNI plugin and the API, which start earlier, use the policies.Enforcer.
+type enforcer struct {
+	*policies.Enforcer
+	ready   chan struct{} // closed when the Enforcer may be used
+	warning atomic.Pointer[string]
+}
+
+func (e *enforcer) await(ctx context.Context) (*policies.Enforcer, error) {
+	select {
+	case <-e.ready:
+	case <-ctx.Done():
+	}
+	select {
+	case <-e.ready:
+		return e.Enforcer, nil
+	default:
+		return nil, context.Cause(ctx)
+	}
+}
+
+// policyWarning is apiserver.Config.PolicyWarning.
+func (e *enforcer) policyWarning() string {
+	if text := e.warning.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+// openPolicies chooses the mode for NetworkPolicies, if the instance has none yet, and makes the Enforcer.
+func (u *up) openPolicies(writers statuswriter.API) (err error) {
+	api := u.api.Load()
+	if writers.Client, err = kube.Client(api.Privileged()); err != nil {
+		return err
+	}
+	if u.cfg.NetworkPolicy == "" {
+		stored, err := kube.HasPolicies(u.Context(), writers.Client)
+		if err != nil {
+			return err
+		}
+		u.cfg.NetworkPolicy = netpol.FirstMode(stored)
+		if err := u.inst.Save(u.cfg); err != nil {
+			return err
+		}
+	}
+	u.policies.warning.Store(new(u.cfg.NetworkPolicy.Warning()))
+	c := policies.Config{API: writers, Mode: u.cfg.NetworkPolicy, LastWrite: api.LastWrite}
+	if c.Sandboxes, err = u.containerd.Sandboxes(u.Context()); err != nil {
+		return err
+	}
+	c.Sandboxes = slices.DeleteFunc(c.Sandboxes, func(s model.Sandbox) bool { // those with hostNetwork
+		return !model.Within(u.cfg.PodCIDRs(), s.Addrs[0])
+	})
+	for _, n := range u.fleet.Nodes {
+		c.Nodes = append(c.Nodes, kernel.Node{Name: n.Name, Netns: netns.At(n.Netns),
+			Families: policyFamilies(n.PodCIDRs, u.cfg.DNSAddrs()),
+			Commit:   func(b *nfnl.Batch) error { return n.Services.Commit(b) }})
+	}
+	u.policies.Enforcer, err = policies.New(c)
+	return err
+}
+
+func policyFamilies(pods []netip.Prefix, dns []netip.Addr) (all []kernel.Family) {
+	for i := range pods {
+		all = append(all, kernel.Family{Pods: pods[i], DNS: dns[i]})
+	}
+	return all
+}
+
+// startPolicies needs the Service layer of every node.
+func (u *up) startPolicies() {
+	u.OnClose(u.policies.Close)
+	close(u.policies.ready)
+	u.Run("network policies", u.policies.Run)
+}
+
+// awaitPolicies waits until the stored policies are in force, and says so if they are not.
+func (u *up) awaitPolicies() {
+	if err := u.policies.Sync(u.Context()); err != nil {
+		u.Say("  problem: the NetworkPolicies are not in force: %v", err)
+	}
+	if text := u.policies.Warning(); text != "" {
+		u.Say("  warning: %s", text)
+	}
+}

@@ -1,0 +1,225 @@
+// Package policies enforces the NetworkPolicies of an instance. It joins the API's objects with the addresses of the
+// sandboxes, and gives the changes to the Applier of the kernel.
+//
+// A pod's address comes from its sandbox, not from its status. So the pod is programmed before its first process runs,
+// and nobody can claim an address by writing a status. Without policies, pods and namespaces are not watched.
+//
+//	policies.go  the Enforcer
+//	members.go   joins sandboxes, pods and namespaces
+//	report.go    status, Events and metrics
+package policies
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"sync"
+	"time"
+
+	"minato/internal/dataplane/policy"
+	"minato/internal/dataplane/policy/kernel"
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/source/kube"
+	"minato/internal/statuswriter"
+	"minato/internal/sys/wake"
+)
+
+// Config is what an Enforcer works with.
+type Config struct {
+	statuswriter.API
+	Mode  netpol.Mode
+	Nodes []kernel.Node
+	// LastWrite returns the version of the last write to a resource of the API.
+	LastWrite func(resource string) uint64
+	// Sandboxes are those of an earlier process.
+	Sandboxes []model.Sandbox
+}
+
+// Enforcer follows the policies. Its methods may be called from any goroutine.
+type Enforcer struct {
+	*kernel.Applier
+	cfg      Config
+	policies *kube.Tracker[kube.Policy]
+	changed  wake.Signal // there is something to program
+	applied  wake.Signal // there is something to tend or to report
+	life     context.Context
+	end      context.CancelFunc
+	watches  sync.WaitGroup
+
+	mu      sync.Mutex
+	known   map[model.ObjectName]bool                 // the policies
+	pending map[model.ObjectName]*model.NetworkPolicy // changes that the Applier has not got yet
+	members *members
+	unwatch context.CancelFunc // of pods and namespaces; nil while they are not watched
+	failure error              // of the last attempt
+}
+
+// New starts to watch the policies, but changes nothing in the kernel.
+func New(cfg Config) (*Enforcer, error) {
+	applier, err := kernel.Open(kernel.Config{Nodes: cfg.Nodes, Audit: cfg.Mode == netpol.Audit, Log: cfg.Log})
+	if err != nil {
+		return nil, err
+	}
+	e := &Enforcer{Applier: applier, cfg: cfg, changed: wake.New(), applied: wake.New(),
+		known: map[model.ObjectName]bool{}, pending: map[model.ObjectName]*model.NetworkPolicy{},
+		members: newMembers(cfg.Nodes)}
+	e.life, e.end = context.WithCancel(context.Background())
+	for _, s := range cfg.Sandboxes {
+		e.members.attach(s)
+	}
+	e.policies = kube.TrackPolicies(e.changed.Notify)
+	e.watches.Go(func() { e.policies.Run(e.life, cfg.Client) })
+	return e, nil
+}
+
+// Close leaves the rules in force.
+func (e *Enforcer) Close() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.end()
+	e.watches.Wait()
+	e.Applier.Close()
+}
+
+// Attach returns when all nodes know a new sandbox. After an error, its pod must not start.
+func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.members.attach(s)
+	err := e.sync(ctx)
+	if err == nil && e.unwatch != nil && !e.members.knows(s.ID) {
+		err = fmt.Errorf("the API has no pod %s", s.Pod)
+	}
+	if err == nil || e.cfg.Mode != netpol.Enforce {
+		return nil
+	}
+	return fmt.Errorf("apply the NetworkPolicies: %w", err)
+}
+
+// Detach forgets a sandbox whose link is gone.
+func (e *Enforcer) Detach(id string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.members.detach(id)
+	e.changed.Notify()
+}
+
+// Sync returns when everything that the API has accepted so far is in force.
+func (e *Enforcer) Sync(ctx context.Context) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.sync(ctx)
+}
+
+// patience limits the wait for the watches.
+const patience = time.Minute
+
+func (e *Enforcer) sync(ctx context.Context) (err error) {
+	if err := e.life.Err(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	defer func() {
+		e.failure = err
+		e.applied.Notify()
+	}()
+	if err := e.policies.Await(ctx, e.cfg.LastWrite); err != nil {
+		return err
+	}
+	changed := e.policies.Changes()
+	if e.cfg.Mode == netpol.Off {
+		return e.Update(policy.Changes{})
+	}
+	for name, p := range changed {
+		if e.known[name], e.pending[name] = true, nil; p == nil {
+			delete(e.known, name)
+		} else {
+			e.pending[name] = &p.NetworkPolicy
+		}
+	}
+	if len(e.known) > 0 {
+		if err := e.awaitMembers(ctx); err != nil {
+			return err
+		}
+	} else if e.unwatch != nil {
+		e.unwatch()
+		e.unwatch = nil
+		e.members.follow(nil, nil)
+	}
+	c := policy.Changes{Policies: e.pending,
+		Members: e.members.changes(netpol.ProxyPods(e.cfg.Source.Current().Controllers))}
+	e.pending = map[model.ObjectName]*model.NetworkPolicy{}
+	return e.Update(c)
+}
+
+// awaitMembers watches pods and namespaces, and waits until both are up to date.
+func (e *Enforcer) awaitMembers(ctx context.Context) error {
+	if e.unwatch == nil {
+		pods, namespaces := kube.TrackPods(e.changed.Notify), kube.TrackNamespaces(e.changed.Notify)
+		watching, stop := context.WithCancel(e.life)
+		e.watches.Go(func() { pods.Run(watching, e.cfg.Client) })
+		e.watches.Go(func() { namespaces.Run(watching, e.cfg.Client) })
+		e.unwatch = stop
+		e.members.follow(pods, namespaces)
+	}
+	if err := e.members.pods.Await(ctx, e.cfg.LastWrite); err != nil {
+		return err
+	}
+	return e.members.namespaces.Await(ctx, e.cfg.LastWrite)
+}
+
+// Run programs each change until ctx ends.
+func (e *Enforcer) Run(ctx context.Context) error {
+	var tending sync.WaitGroup
+	defer tending.Wait()
+	tending.Go(func() { e.tend(ctx) })
+	for {
+		_ = e.Sync(ctx) // tend reports an error, and asks for another attempt
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-e.changed:
+		}
+	}
+}
+
+// tend does the work that no pod should wait for. While there are policies, it looks every second.
+func (e *Enforcer) tend(ctx context.Context) {
+	r := newReporter(e)
+	defer r.events.Start(ctx)()
+	var due <-chan time.Time
+	for {
+		var err error
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.applied:
+		case <-due:
+			due, err = nil, e.Tend()
+			e.changed.Notify() // to try again, and to see new classes of Ingresses
+		}
+		began := time.Now()
+		if failure := e.EndForbidden(); err == nil {
+			err = failure
+		}
+		if quiet := r.report(ctx, err); !quiet && due == nil {
+			due = time.After(time.Second)
+		}
+		_ = wake.Sleep(ctx, min(4*time.Since(began), time.Second)) // many changes must not keep a CPU busy
+	}
+}
+
+// standIns returns the addresses of the cluster's DNS and of the proxies.
+func standIns(nodes []kernel.Node) (dns []netip.Addr, proxies map[netip.Addr]string) {
+	proxies = map[netip.Addr]string{}
+	for i, n := range nodes {
+		for _, f := range n.Families {
+			if proxies[netpol.ProxyAddr(f.Pods)] = n.Name; i == 0 {
+				dns = append(dns, f.DNS)
+			}
+		}
+	}
+	return dns, proxies
+}

@@ -1,0 +1,136 @@
+package policies
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"minato/internal/apply/status"
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/statuswriter/events"
+	"minato/internal/text/plural"
+)
+
+// part names the Enforcer in `minato status`.
+const part = "network policies"
+
+// Engine returns what explain needs to know.
+func (e *Enforcer) Engine() *netpol.Engine {
+	engine := &netpol.Engine{Mode: e.cfg.Mode, Proxy: netpol.ProxyPods(e.cfg.Source.Current().Controllers)}
+	for name := range e.Closed() {
+		engine.Closed = append(engine.Closed, name.String())
+	}
+	slices.Sort(engine.Closed)
+	return engine
+}
+
+// Warning says so if the cluster has policies, but does not enforce them.
+func (e *Enforcer) Warning() string {
+	if e.policies.Len() == 0 {
+		return ""
+	}
+	return e.cfg.Mode.Warning()
+}
+
+// reporter tells the board and the API.
+type reporter struct {
+	*Enforcer
+	events    *events.Recorder
+	logged    string         // the last error
+	announced *netpol.Engine // at
+	at        *model.Service // nil before the first time
+}
+
+func newReporter(e *Enforcer) *reporter {
+	return &reporter{Enforcer: e, events: events.New(events.Config{Client: e.cfg.Client, Events: e.cfg.Events,
+		Log: e.cfg.Log})}
+}
+
+// report returns true if nothing is left to do until the next change.
+func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
+	r.mu.Lock()
+	err = cmp.Or(r.failure, err)
+	r.mu.Unlock()
+	if ctx.Err() != nil {
+		return true
+	}
+	var found []status.Finding
+	if err == nil {
+		r.logged = ""
+	} else {
+		found = append(found, status.Finding{Part: part, Broken: true, Text: "changes are not in force: " + err.Error() +
+			"; to do without NetworkPolicies, run `minato up --replace --network-policy off`"})
+		if r.logged != err.Error() {
+			r.logged = err.Error()
+			r.cfg.Log.Error("applying the NetworkPolicies failed; trying again", "error", err)
+		}
+	}
+	if text := r.Warning(); text != "" {
+		found = append(found, status.Finding{Part: part, Text: text})
+	}
+	r.cfg.Board.Observe(part, append(found, r.closed()...)...)
+	announced := r.announce(ctx)
+	return announced && err == nil && r.policies.Len() == 0
+}
+
+// closed records the Events of the policies that grant nothing.
+func (r *reporter) closed() (found []status.Finding) {
+	problems := events.ByObject{}
+	var texts []string
+	for name, reason := range r.Closed() {
+		if p := r.policies.Get(name); p != nil {
+			text := "isolates its pods, but grants nothing, because " + reason + "; make it smaller"
+			problems.Add(model.ConfigObject{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy", Name: name, UID: p.UID},
+				"PolicyTooLarge", "This policy "+text)
+			texts = append(texts, name.String()+" "+text)
+		}
+	}
+	r.events.Replace(part, 0, problems)
+	slices.Sort(texts)
+	for _, text := range plural.Few(texts, 3) {
+		found = append(found, status.Finding{Part: part, Text: text})
+	}
+	return found
+}
+
+// announce keeps the annotation of the DNS Service up to date, and reports whether it is.
+func (r *reporter) announce(ctx context.Context) bool {
+	var engine *netpol.Engine
+	if r.policies.Len() > 0 {
+		engine = r.Engine()
+	}
+	at := r.cfg.Source.Current().Service(model.DNSService)
+	if at != nil && (at != r.at || !reflect.DeepEqual(engine, r.announced)) {
+		if err := r.cfg.AnnounceEngine(ctx, engine); err != nil {
+			r.cfg.Log.Debug("kubectl minato does not learn what becomes of NetworkPolicies; trying again", "error", err)
+			return false
+		}
+		r.at, r.announced = at, engine
+	}
+	return at != nil
+}
+
+// Collector returns the metrics of a node.
+func (e *Enforcer) Collector(node string) prometheus.Collector {
+	policies := prometheus.NewDesc("minato_network_policies",
+		"NetworkPolicies by what becomes of them: enforce, audit, off, or closed if one is too large to grant anything.",
+		[]string{"state"}, nil)
+	denied := prometheus.NewDesc("minato_network_policy_denied_packets_total",
+		"First packets of connections that NetworkPolicies have denied. In the mode audit, they have passed.",
+		[]string{"direction"}, nil)
+	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		closed := len(e.Closed())
+		for state, n := range map[string]int{string(e.cfg.Mode): max(e.policies.Len()-closed, 0), "closed": closed} {
+			out <- prometheus.MustNewConstMetric(policies, prometheus.GaugeValue, float64(n), state)
+		}
+		if packets, err := e.DeniedPackets(node); err == nil {
+			for d, n := range packets {
+				out <- prometheus.MustNewConstMetric(denied, prometheus.CounterValue, float64(n), string(d))
+			}
+		}
+	})
+}

@@ -1,0 +1,192 @@
+package kube
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"strconv"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/source"
+)
+
+// Labelled has what NetworkPolicies can ask about a pod or a namespace.
+type Labelled struct {
+	UID    string
+	Labels map[string]string
+	Ports  []model.Port
+}
+
+// Policy is a NetworkPolicy with the UID for its Events.
+type Policy struct {
+	UID string
+	model.NetworkPolicy
+}
+
+// Tracker follows all objects of a kind that no snapshot has. It is safe for concurrent use, and its values are
+// immutable.
+type Tracker[V Policy | Labelled] struct {
+	kind    source.Kind
+	convert func(source.Object) *V
+	notify  func()
+
+	mu       sync.Mutex
+	all      map[model.ObjectName]*V
+	changed  map[model.ObjectName]*V
+	version  uint64        // of the last event; 0 before the first list
+	advanced chan struct{} // closed and replaced when version changes
+}
+
+func newTracker[V Policy | Labelled](k source.Kind, notify func(), convert func(source.Object) *V) *Tracker[V] {
+	return &Tracker[V]{kind: k, convert: convert, notify: notify, all: map[model.ObjectName]*V{},
+		changed: map[model.ObjectName]*V{}, advanced: make(chan struct{})}
+}
+
+// TrackPolicies returns a Tracker that calls notify when there are changes. That must not block.
+func TrackPolicies(notify func()) *Tracker[Policy] {
+	return newTracker(source.NetworkPolicyKind, notify, func(o source.Object) *Policy {
+		p, err := NetworkPolicy(o.(*networkingv1.NetworkPolicy))
+		if err != nil {
+			klog.ErrorS(err, "a NetworkPolicy isolates its pods, but grants nothing")
+			p = netpol.Closed(p)
+		}
+		return &Policy{string(o.GetUID()), p}
+	})
+}
+
+// TrackPods is TrackPolicies for pods.
+func TrackPods(notify func()) *Tracker[Labelled] {
+	return newTracker(source.PodKind, notify, func(o source.Object) *Labelled {
+		return &Labelled{string(o.GetUID()), o.GetLabels(), Pod(o.(*corev1.Pod)).Ports}
+	})
+}
+
+// TrackNamespaces is TrackPolicies for namespaces.
+func TrackNamespaces(notify func()) *Tracker[Labelled] {
+	return newTracker(source.NamespaceKind, notify, func(o source.Object) *Labelled {
+		return &Labelled{Labels: labelsOf(o.(*corev1.Namespace))}
+	})
+}
+
+// HasPolicies reports whether a cluster has a NetworkPolicy.
+func HasPolicies(ctx context.Context, client API) (bool, error) {
+	list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, metav1.ListOptions{Limit: 1})
+	if err != nil {
+		return false, fmt.Errorf("list the NetworkPolicies: %w", err)
+	}
+	return len(list.Items) > 0, nil
+}
+
+// Run watches the API until ctx ends.
+func (t *Tracker[V]) Run(ctx context.Context, client API) {
+	cache.NewReflectorWithOptions(listWatch(client, ResourceOf(client, t.kind, source.Query{})), t.kind.New(),
+		trackerStore[V]{t}, cache.ReflectorOptions{Name: t.kind.Resource, Backoff: reconnection()}).RunWithContext(ctx)
+}
+
+// Await returns when the Tracker has all objects, and has seen the write whose version lastWrite returns.
+func (t *Tracker[V]) Await(ctx context.Context, lastWrite func(resource string) uint64) error {
+	for wanted := max(lastWrite(t.kind.Resource), 1); ; {
+		t.mu.Lock()
+		version, advanced := t.version, t.advanced
+		t.mu.Unlock()
+		if version >= wanted {
+			return nil
+		}
+		select {
+		case <-advanced:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the newest %s: %w", t.kind.Resource, context.Cause(ctx))
+		}
+	}
+}
+
+// Get returns nil if there is no such object.
+func (t *Tracker[V]) Get(name model.ObjectName) *V {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.all[name]
+}
+
+// Len returns the number of objects.
+func (t *Tracker[V]) Len() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.all)
+}
+
+// Changes returns the objects that have changed since the last call. Deleted ones are nil.
+func (t *Tracker[V]) Changes() (changed map[model.ObjectName]*V) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.changed) > 0 {
+		changed, t.changed = t.changed, map[model.ObjectName]*V{}
+	}
+	return changed
+}
+
+// set records a version of an object. The mutex is held.
+func (t *Tracker[V]) set(name model.ObjectName, v *V) {
+	if reflect.DeepEqual(t.all[name], v) {
+		return
+	}
+	if t.all[name], t.changed[name] = v, v; v == nil {
+		delete(t.all, name)
+	}
+	t.notify()
+}
+
+// trackerStore is the cache.ReflectorStore of a Tracker.
+type trackerStore[V Policy | Labelled] struct{ *Tracker[V] }
+
+func (s trackerStore[V]) Add(obj any) error { return s.Update(obj) }
+func (s trackerStore[V]) Resync() error     { return nil }
+
+func (s trackerStore[V]) Update(obj any) error {
+	v := s.convert(obj.(source.Object))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.set(source.NameOf(obj.(source.Object)), v)
+	return nil
+}
+
+func (s trackerStore[V]) Delete(obj any) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.set(source.NameOf(obj.(source.Object)), nil)
+	return nil
+}
+
+func (s trackerStore[V]) Replace(list []any, version string) error {
+	listed := map[model.ObjectName]*V{}
+	for _, obj := range list {
+		listed[source.NameOf(obj.(source.Object))] = s.convert(obj.(source.Object))
+	}
+	defer s.UpdateResourceVersion(version)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name := range s.all {
+		s.set(name, listed[name])
+	}
+	for name, v := range listed {
+		s.set(name, v)
+	}
+	return nil
+}
+
+// UpdateResourceVersion is called by the reflector after each event.
+func (s trackerStore[V]) UpdateResourceVersion(version string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	number, _ := strconv.ParseUint(version, 10, 64) // the API's versions are numbers
+	s.version = max(number, 1)
+	close(s.advanced)
+	s.advanced = make(chan struct{})
+}

@@ -1,0 +1,30 @@
+package statuswriter
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// AnnounceEngine tells the clients that only have the API what becomes of NetworkPolicies. nil removes the annotation.
+func (a API) AnnounceEngine(ctx context.Context, e *netpol.Engine) error {
+	var value *string
+	if e != nil {
+		text, _ := json.Marshal(e) // it has only texts
+		value = new(string(text))
+	}
+	patch, _ := json.Marshal(map[string]map[string]map[string]*string{
+		"metadata": {"annotations": {netpol.EngineAnnotation: value}}})
+	_, err := a.Client.CoreV1().Services(model.DNSService.Namespace).Patch(ctx, model.DNSService.Name,
+		types.MergePatchType, patch, metav1.PatchOptions{})
+	if err != nil {
+		return fmt.Errorf("annotate Service %s: %w", model.DNSService, err)
+	}
+	return nil
+}
