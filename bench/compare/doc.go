@@ -8,6 +8,7 @@
 //	TestIdleProxies  the requests and the memory of an idle proxy among 5,000 Nodes
 //	TestProxies      the first sync of a proxy, and one changed endpoint
 //	TestConnections  what a connection through a Service costs
+//	TestPolicies     what NetworkPolicies cost a change of a pod and a connection, beside kube-router's engine
 //	TestDNS          what a question costs
 //	TestIngress      what a request, a TLS handshake and an idle connection cost an Ingress proxy
 //	TestGateway      how soon a new HTTPRoute works, whether edits lose requests, and what routes and requests cost

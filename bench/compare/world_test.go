@@ -33,7 +33,10 @@ const (
 	connectionPort = 8081 // of the one that connections are measured with
 )
 
-func newWorld(t *testing.T) *world {
+func newWorld(t *testing.T) *world { return newWorldWithLinks(t, "") }
+
+// newWorldWithLinks gives a prefix to the names of the node's links.
+func newWorldWithLinks(t *testing.T, prefix string) *world {
 	w := &world{netnstest.Namespace(t, "node"), netnstest.Namespace(t, "client"), netnstest.Namespace(t, "server")}
 	run := func(ns netns.NS, argv ...string) { netnstest.Run(t, ns, argv...) }
 	for _, s := range []string{"net.ipv4.ip_forward=1", "net.ipv4.conf.all.rp_filter=0",
@@ -45,7 +48,7 @@ func newWorld(t *testing.T) *world {
 		dev  string
 		ns   netns.NS
 		addr netip.Addr
-	}{{"client", w.client, clientAddr}, {"server", w.server, serverAddr}} {
+	}{{prefix + "client", w.client, clientAddr}, {prefix + "server", w.server, serverAddr}} {
 		netnstest.Link(t, w.node, p.dev, nodeAddr+"/32", p.ns, "eth0", p.addr.String()+"/32")
 		run(p.ns, "ip", "route", "add", nodeAddr, "dev", "eth0")
 		run(p.ns, "ip", "route", "add", "default", "via", nodeAddr)

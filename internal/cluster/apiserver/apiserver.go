@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	apiextensions "k8s.io/apiextensions-apiserver/pkg/apiserver"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
@@ -209,9 +210,11 @@ func (s *Server) Objects(ctx context.Context) iter.Seq2[store.Object, error] {
 	return s.store.Dump(ctx)
 }
 
-// LastWrite returns the resource version of the last write to a resource such as pods; 0 if there was none since Start.
-func (s *Server) LastWrite(resource string) uint64 {
-	return uint64(s.store.LastWrite(keyPrefix + "/" + resource))
+// LastWrite returns the resource version of the last write to a resource; 0 if there was none since Start. The group
+// must be empty or have a dot.
+func (s *Server) LastWrite(group, resource string) uint64 {
+	folder := resourcePrefix(schema.GroupResource{Group: group, Resource: resource})
+	return uint64(s.store.LastWrite(keyPrefix + "/" + folder))
 }
 
 // Stop stops the API, then the store, and waits for both.

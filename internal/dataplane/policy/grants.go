@@ -1,7 +1,7 @@
 package policy
 
 import (
-	"fmt"
+	"encoding/binary"
 	"slices"
 )
 
@@ -34,27 +34,34 @@ func (g *grants) add(s *subject, c *class) {
 	if s.grants[c] != nil || g.out.full() {
 		return
 	}
-	open, before := s.ports(c), g.out.size
+	open, by := s.ports(c)
 	if anyone := s.grants[nil]; len(open) == 0 || anyone != nil && slices.Equal(anyone.ports, open) {
 		return
 	}
 	l := g.list(open)
+	for r := range by {
+		if r.of.cost++; l.users == 0 {
+			r.of.cost += countPorts(r.ports)
+		}
+	}
 	l.users++
 	s.grants[c] = l
 	g.out.add(grantElement(s, c, l))
 	g.out.size++
-	s.cost += g.out.size - before
 }
 
 func (g *grants) list(open ports) *list {
-	text := fmt.Sprint(open)
-	l := g.lists[text]
+	var text []byte
+	for _, s := range open {
+		text = binary.BigEndian.AppendUint64(text, uint64(s.first)<<32|uint64(s.last))
+	}
+	l := g.lists[string(text)]
 	if l == nil {
-		l = &list{id: AllPorts, text: text, ports: open}
+		l = &list{id: AllPorts, text: string(text), ports: open}
 		if !slices.Equal(open, allPorts()) {
 			l.id = g.out.newID()
 		}
-		g.lists[text] = l
+		g.lists[l.text] = l
 		for e := range open.elements(l.id) {
 			g.out.add(e)
 			g.out.size++

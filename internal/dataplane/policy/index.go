@@ -9,7 +9,7 @@ import (
 
 // indexed are the things that sets and indexes hold.
 type indexed interface {
-	*policy | *subject | *term | *class | *address
+	*policy | *subject | *term | *class | *address | *rule
 }
 
 type set[T indexed] map[T]struct{}

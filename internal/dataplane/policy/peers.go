@@ -116,7 +116,8 @@ func (p *peers) setMember(addr netip.Addr, m *Member) *address {
 }
 
 // term returns the term for a peer of a policy. Equal peers of different policies share one.
-func (p *peers) term(peer model.PolicyPeer, namespace string) *term {
+func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
+	namespace := of.Namespace
 	text := fmt.Sprintf("%s %#v", namespace, peer.Pods)
 	if peer.Block.IsValid() {
 		text = fmt.Sprint(peer.Block, peer.Except)
@@ -131,6 +132,7 @@ func (p *peers) term(peer model.PolicyPeer, namespace string) *term {
 		p.terms[text] = t
 		p.termIndex.add(t.keys, t)
 		p.count(t, 1)
+		of.cost += countPieces(peer)
 	}
 	return t
 }
@@ -178,6 +180,15 @@ func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 			}
 		}
 	}
+}
+
+func countPieces(peer model.PolicyPeer) (n int) {
+	for _, r := range append([]netip.Prefix{peer.Block}, peer.Except...) {
+		if r.IsValid() {
+			n += 1 << (-r.Bits() & (Stride - 1))
+		}
+	}
+	return n
 }
 
 // classify gives the stale addresses their classes.

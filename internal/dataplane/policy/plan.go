@@ -17,18 +17,11 @@
 package policy
 
 import (
-	"errors"
 	"net/netip"
 
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 )
-
-// MaxElements limits the ranges, grants and ports of all policies together.
-const MaxElements = 250_000
-
-// ErrTooLarge says that a Plan needs more than MaxElements. Only its method Heaviest may be used afterwards.
-var ErrTooLarge = errors.New("the NetworkPolicies need too many elements")
 
 // Member is the pod, or the stand-in, at an address. It is immutable.
 type Member struct {
@@ -58,6 +51,7 @@ type policy struct {
 	*model.NetworkPolicy
 	id   uint32
 	keys []string
+	cost int // elements that were made for it
 }
 
 // New returns a Plan without policies and members.
@@ -149,10 +143,8 @@ func (p *policy) selects(m *Member) bool {
 	return !m.StandIn && netpol.End{Pod: m.Pod}.SelectedBy(*p.NetworkPolicy) == netpol.Yes
 }
 
-// pair has the subjects of a pod, in the order of directions. nil: the pod is not isolated.
+// pair has the subjects of a pod, in the order of netpol.Directions. nil: the pod is not isolated.
 type pair [2]*subject
-
-func directions() [2]netpol.Direction { return [2]netpol.Direction{netpol.Egress, netpol.Ingress} }
 
 func (p pair) of(d netpol.Direction) *subject {
 	if d == netpol.Egress {
@@ -168,7 +160,7 @@ func (p *Plan) subjectsOf(m *Member) (both pair) {
 			selecting.add(candidate)
 		}
 	}
-	for i, d := range directions() {
+	for i, d := range netpol.Directions() {
 		both[i] = p.subjects.of(d, selecting, m.Pod)
 	}
 	return both

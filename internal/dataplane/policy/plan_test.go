@@ -289,12 +289,39 @@ func TestThePolicyThatFillsThePlanIsNamed(t *testing.T) {
 		large.IngressRules = append(large.IngressRules, model.PolicyRule{Peers: []model.PolicyPeer{{Pods: app(i)}},
 			Ports: []model.PolicyPort{{Protocol: model.UDP, First: uint16(i + 1), Last: uint16(i + 1)}}})
 	}
-	if n := policy.Weight(large); n != 15000+1+2*30 {
-		t.Errorf("its weight is %d", n)
+	if why := policy.TooLarge(large); why != "" {
+		t.Error(why)
 	}
 	c.Policies[model.ObjectName{Namespace: "shop", Name: "large"}] = large
 	plan := policy.New()
-	if _, err := plan.Update(c); !errors.Is(err, policy.ErrTooLarge) || plan.Heaviest() != large {
-		t.Errorf("got %v, and the heaviest policy is %v", err, plan.Heaviest())
+	_, err := plan.Update(c)
+	if heaviest, _ := plan.Heaviest(5); !errors.Is(err, policy.ErrTooLarge) || len(heaviest) != 1 || heaviest[0] != large {
+		t.Errorf("got %v, and %d policies are the heaviest", err, len(heaviest))
+	}
+}
+
+func TestOneRoundNamesAsManyPoliciesAsMustGo(t *testing.T) {
+	c := chain(40)
+	for i := range 40 {
+		var rule model.PolicyRule
+		for block := range 100 { // of 128 pieces each
+			prefix := netip.MustParsePrefix(fmt.Sprintf("fd00:%d:%d::/49", i, block))
+			rule.Peers = append(rule.Peers, model.PolicyPeer{Block: prefix})
+		}
+		c.Policies[model.ObjectName{Namespace: "shop", Name: fmt.Sprint("large", i)}] = &model.NetworkPolicy{
+			Namespace: "shop", Pods: app(i), Ingress: true, IngressRules: []model.PolicyRule{rule}}
+	}
+	plan := policy.New()
+	_, err := plan.Update(c)
+	if heaviest, _ := plan.Heaviest(1); !errors.Is(err, policy.ErrTooLarge) || len(heaviest) != 40-250_000/12_800 {
+		t.Errorf("got %v, and %d policies are the heaviest", err, len(heaviest))
+	}
+}
+
+func TestAPolicyThatRepeatsItselfCannotTakeMinutes(t *testing.T) {
+	rule := model.PolicyRule{Peers: make([]model.PolicyPeer, 19_000),
+		Ports: slices.Repeat([]model.PolicyPort{{Protocol: model.TCP, First: 80, Last: 80}}, 50_000)}
+	if policy.TooLarge(&model.NetworkPolicy{Ingress: true, IngressRules: []model.PolicyRule{rule}}) == "" {
+		t.Error("it is accepted")
 	}
 }

@@ -84,3 +84,11 @@ func (all ports) elements(id uint32) iter.Seq[Element] {
 		}
 	}
 }
+
+// countPorts returns the number of elements for the numbers in a rule.
+func countPorts(rule []model.PolicyPort) (n int) {
+	for range ports(nil).with(rule, nil).merged().elements(0) {
+		n++
+	}
+	return n
+}

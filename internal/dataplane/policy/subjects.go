@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -15,7 +16,6 @@ type subject struct {
 	sides  []*side // each must allow a connection; there are two while its pods change their policies
 	grants map[*class]*list
 	users  int
-	cost   int // elements that were made for it
 }
 
 func (s *subject) number() uint32 {
@@ -28,30 +28,37 @@ func (s *subject) number() uint32 {
 // side has the rules of some policies in one direction.
 type side struct {
 	policies []*policy
-	server   *netpol.Pod // has the named ports; nil for egress, where the peer has them
-	anyone   ports
-	rules    map[*term][][]model.PolicyPort
+	server   *netpol.Pod       // has the named ports; nil for egress, where the peer has them
+	rules    map[*term][]*rule // those without peers are at nil
 }
 
-// ports returns the ports that the subject opens for a class, or for anyone if that is nil.
-func (s *subject) ports(c *class) ports {
-	open := allPorts()
+// rule is a rule of a policy, without its peers.
+type rule struct {
+	of    *policy
+	ports []model.PolicyPort
+}
+
+// ports returns the ports that the subject opens for a class, or for anyone if that is nil, and the rules that do so.
+func (s *subject) ports(c *class) (open ports, by set[*rule]) {
+	open, by = allPorts(), set[*rule]{}
 	for _, side := range s.sides {
-		own := slices.Clone(side.anyone)
+		server, terms, rules := side.server, []*term{nil}, set[*rule]{}
 		if c != nil {
-			server := side.server
-			if server == nil {
-				server = c.server
+			server, terms = cmp.Or(server, c.server), append(terms, c.terms...)
+		}
+		for _, t := range terms {
+			for _, r := range side.rules[t] {
+				rules.add(r)
 			}
-			for _, t := range c.terms {
-				for _, rule := range side.rules[t] {
-					own = own.with(rule, server)
-				}
-			}
+		}
+		var own ports
+		for r := range rules {
+			own = own.with(r.ports, server)
+			by.add(r)
 		}
 		open = open.and(own.merged())
 	}
-	return open
+	return open, by
 }
 
 // subjects makes each subject once.
@@ -82,31 +89,39 @@ func (x *subjects) of(d netpol.Direction, selecting set[*policy], pod *netpol.Po
 	if s := x.all[text]; s != nil {
 		return s
 	}
-	before := x.out.size
-	s := x.create(text, x.side(d, policies, pod))
-	s.cost = x.out.size - before // with the ranges of its new terms
-	return s
+	return x.create(text, x.side(d, policies, pod))
 }
 
 func (x *subjects) side(d netpol.Direction, policies []*policy, server *netpol.Pod) *side {
-	s := &side{policies: policies, server: server, rules: map[*term][][]model.PolicyPort{}}
+	s := &side{policies: policies, server: server, rules: map[*term][]*rule{}}
 	for _, p := range policies {
 		rules, _ := d.Rules(*p.NetworkPolicy)
 		for _, r := range rules {
+			own := &rule{p, r.Ports}
 			if len(r.Peers) == 0 {
-				s.anyone = s.anyone.with(r.Ports, server)
+				s.rules[nil] = append(s.rules[nil], own)
 				if server == nil && slices.ContainsFunc(r.Ports, func(p model.PolicyPort) bool { return p.Name != "" }) {
 					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}} // any pod may have the name
 				}
 			}
 			for _, peer := range r.Peers {
-				t := x.peers.term(peer, p.Namespace)
-				s.rules[t] = append(s.rules[t], r.Ports)
+				t := x.peers.term(peer, p)
+				s.rules[t] = append(s.rules[t], own)
 			}
 		}
 	}
-	s.anyone = s.anyone.merged()
 	return s
+}
+
+// terms yields the terms of the subject, some of them twice.
+func (s *subject) terms(yield func(*term) bool) {
+	for _, side := range s.sides {
+		for t := range side.rules {
+			if t != nil && !yield(t) {
+				return
+			}
+		}
+	}
 }
 
 // both returns the subject that allows only what two others allow.
@@ -128,12 +143,10 @@ func (x *subjects) create(text string, sides ...*side) *subject {
 	s := &subject{id: x.out.newID(), text: text, sides: sides, grants: map[*class]*list{}}
 	x.all[text] = s
 	x.grants.add(s, nil)
-	for _, side := range sides {
-		for t := range side.rules {
-			t.subjects.add(s)
-			for c := range t.classes {
-				x.grants.add(s, c)
-			}
+	for t := range s.terms {
+		t.subjects.add(s)
+		for c := range t.classes {
+			x.grants.add(s, c)
 		}
 	}
 	return s
@@ -159,11 +172,9 @@ func (x *subjects) reap() {
 		for c := range s.grants {
 			x.grants.remove(s, c)
 		}
-		for _, side := range s.sides {
-			for t := range side.rules {
-				if _, uses := t.subjects[s]; uses {
-					x.peers.release(t, s)
-				}
+		for t := range s.terms {
+			if _, uses := t.subjects[s]; uses {
+				x.peers.release(t, s)
 			}
 		}
 	}

@@ -49,6 +49,9 @@ const (
 	Ingress Direction = "ingress"
 )
 
+// Directions returns both, in the order in which a packet meets them.
+func Directions() []Direction { return []Direction{Egress, Ingress} }
+
 // Rules returns the rules of a policy, and whether the policy isolates its pods in this direction.
 func (d Direction) Rules(p model.NetworkPolicy) (rules []model.PolicyRule, isolates bool) {
 	if d == Egress {

@@ -70,7 +70,8 @@ func (a Attacher) isolate(ctx context.Context, r cni.Request, got nodes.AttachRe
 	if err != nil {
 		return err
 	}
-	s := model.Sandbox{ID: r.ContainerID, Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName}}
+	s := model.Sandbox{ID: r.ContainerID, UID: r.PodUID,
+		Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName}}
 	for _, addr := range got.Addrs {
 		s.Addrs = append(s.Addrs, addr.Addr())
 	}

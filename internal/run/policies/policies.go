@@ -31,7 +31,7 @@ type Config struct {
 	Mode  netpol.Mode
 	Nodes []kernel.Node
 	// LastWrite returns the version of the last write to a resource of the API.
-	LastWrite func(resource string) uint64
+	LastWrite func(group, resource string) uint64
 	// Sandboxes are those of an earlier process.
 	Sandboxes []model.Sandbox
 }
@@ -43,6 +43,7 @@ type Enforcer struct {
 	policies *kube.Tracker[kube.Policy]
 	changed  wake.Signal // there is something to program
 	applied  wake.Signal // there is something to tend or to report
+	reported wake.Signal // the Engine may have changed
 	life     context.Context
 	end      context.CancelFunc
 	watches  sync.WaitGroup
@@ -61,7 +62,7 @@ func New(cfg Config) (*Enforcer, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Enforcer{Applier: applier, cfg: cfg, changed: wake.New(), applied: wake.New(),
+	e := &Enforcer{Applier: applier, cfg: cfg, changed: wake.New(), applied: wake.New(), reported: wake.New(),
 		known: map[model.ObjectName]bool{}, pending: map[model.ObjectName]*model.NetworkPolicy{},
 		members: newMembers(cfg.Nodes)}
 	e.life, e.end = context.WithCancel(context.Background())
@@ -154,7 +155,7 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 	return e.Update(c)
 }
 
-// awaitMembers watches pods and namespaces, and waits until both are up to date.
+// awaitMembers watches pods and namespaces, and waits until they and the snapshot are up to date.
 func (e *Enforcer) awaitMembers(ctx context.Context) error {
 	if e.unwatch == nil {
 		pods, namespaces := kube.TrackPods(e.changed.Notify), kube.TrackNamespaces(e.changed.Notify)
@@ -167,7 +168,15 @@ func (e *Enforcer) awaitMembers(ctx context.Context) error {
 	if err := e.members.pods.Await(ctx, e.cfg.LastWrite); err != nil {
 		return err
 	}
-	return e.members.namespaces.Await(ctx, e.cfg.LastWrite)
+	if err := e.members.namespaces.Await(ctx, e.cfg.LastWrite); err != nil {
+		return err
+	}
+	for !e.cfg.Source.Current().IngressesKnown { // only at the start; the classes decide what the proxy stands for
+		if err := wake.Sleep(ctx, 10*time.Millisecond); err != nil {
+			return fmt.Errorf("wait for the classes of Ingresses: %w", err)
+		}
+	}
+	return nil
 }
 
 // Run programs each change until ctx ends.
@@ -175,6 +184,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	var tending sync.WaitGroup
 	defer tending.Wait()
 	tending.Go(func() { e.tend(ctx) })
+	tending.Go(func() { e.announce(ctx) })
 	for {
 		_ = e.Sync(ctx) // tend reports an error, and asks for another attempt
 		select {

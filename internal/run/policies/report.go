@@ -39,10 +39,8 @@ func (e *Enforcer) Warning() string {
 // reporter tells the board and the API.
 type reporter struct {
 	*Enforcer
-	events    *events.Recorder
-	logged    string         // the last error
-	announced *netpol.Engine // at
-	at        *model.Service // nil before the first time
+	events *events.Recorder
+	logged string // the last error
 }
 
 func newReporter(e *Enforcer) *reporter {
@@ -73,8 +71,8 @@ func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
 		found = append(found, status.Finding{Part: part, Text: text})
 	}
 	r.cfg.Board.Observe(part, append(found, r.closed()...)...)
-	announced := r.announce(ctx)
-	return announced && err == nil && r.policies.Len() == 0
+	r.reported.Notify()
+	return err == nil && r.policies.Len() == 0
 }
 
 // closed records the Events of the policies that grant nothing.
@@ -97,21 +95,30 @@ func (r *reporter) closed() (found []status.Finding) {
 	return found
 }
 
-// announce keeps the annotation of the DNS Service up to date, and reports whether it is.
-func (r *reporter) announce(ctx context.Context) bool {
-	var engine *netpol.Engine
-	if r.policies.Len() > 0 {
-		engine = r.Engine()
-	}
-	at := r.cfg.Source.Current().Service(model.DNSService)
-	if at != nil && (at != r.at || !reflect.DeepEqual(engine, r.announced)) {
-		if err := r.cfg.AnnounceEngine(ctx, engine); err != nil {
-			r.cfg.Log.Debug("kubectl minato does not learn what becomes of NetworkPolicies; trying again", "error", err)
-			return false
+// announce keeps the annotation of the DNS Service up to date, until ctx ends. A webhook may delay that write.
+func (e *Enforcer) announce(ctx context.Context) {
+	var announced *netpol.Engine
+	var at *model.Service // it changes if the Service is made anew
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.reported:
 		}
-		r.at, r.announced = at, engine
+		var engine *netpol.Engine
+		if e.policies.Len() > 0 {
+			engine = e.Engine()
+		}
+		now := e.cfg.Source.Current().Service(model.DNSService)
+		if now == nil || reflect.DeepEqual(engine, announced) && (now == at || engine == nil) {
+			continue
+		}
+		if err := e.cfg.AnnounceEngine(ctx, engine); err != nil {
+			e.cfg.Log.Debug("other clients do not learn what becomes of NetworkPolicies", "error", err)
+		} else {
+			announced, at = engine, now
+		}
 	}
-	return at != nil
 }
 
 // Collector returns the metrics of a node.

@@ -92,8 +92,8 @@ func (t *Tracker[V]) Run(ctx context.Context, client API) {
 }
 
 // Await returns when the Tracker has all objects, and has seen the write whose version lastWrite returns.
-func (t *Tracker[V]) Await(ctx context.Context, lastWrite func(resource string) uint64) error {
-	for wanted := max(lastWrite(t.kind.Resource), 1); ; {
+func (t *Tracker[V]) Await(ctx context.Context, lastWrite func(group, resource string) uint64) error {
+	for wanted := max(lastWrite(t.kind.Group, t.kind.Resource), 1); ; {
 		t.mu.Lock()
 		version, advanced := t.version, t.advanced
 		t.mu.Unlock()

@@ -73,6 +73,12 @@ func InterfaceName(name string) []byte {
 	return b
 }
 
+// LongName ends the rule unless the name of an interface has a prefix, and the greatest length that a name can have.
+func LongName(key MetaKey, prefix string) []Expr {
+	return []Expr{Meta(key, R(0)), Cmp(Equal, R(0), []byte(prefix)), Bitwise(R(3), R(3), []byte{0, 0, 0xff, 0}, Number(0)),
+		Cmp(NotEqual, R(3), Number(0))}
+}
+
 // CmpOp is an operator that compares a register with a constant, byte by byte.
 type CmpOp uint32
 
@@ -195,6 +201,15 @@ const (
 // Ct loads a property of the connection.
 func Ct(key CtKey, dst Reg) Expr {
 	return expr("ct", u32(unix.NFTA_CT_DREG, dst), u32(unix.NFTA_CT_KEY, key))
+}
+
+// OriginalDestination loads the address to which the first packet of the connection was sent.
+func OriginalDestination(f Family, dst Reg) Expr {
+	key := unix.NFT_CT_DST_IP
+	if f == IPv6 {
+		key = unix.NFT_CT_DST_IP6
+	}
+	return expr("ct", u32(unix.NFTA_CT_DREG, dst), u32(unix.NFTA_CT_KEY, key), u8(unix.NFTA_CT_DIRECTION, 0))
 }
 
 // DNAT changes the connection's destination to the address and port in two registers.

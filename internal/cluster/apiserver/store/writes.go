@@ -7,7 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// writes has the revision of the last write below each folder of the second level, such as /registry/pods.
+// writes has the revision of the last write to each resource, by its folder. That is /registry/GROUP/RESOURCE if the
+// group has a dot, and else the second level, such as /registry/pods.
 type writes struct {
 	mu   sync.Mutex
 	last map[string]int64
@@ -21,8 +22,13 @@ func (w *writes) record(ops []*etcdserverpb.RequestOp, revision int64) {
 		if key == nil {
 			key = op.GetRequestDeleteRange().GetKey()
 		}
-		if parts := bytes.SplitN(key, []byte("/"), 4); len(parts) == 4 {
-			folder := string(key[:len(key)-len(parts[3])-1])
+		parts := bytes.SplitN(key, []byte("/"), 5)
+		depth := 3
+		if len(parts) > depth && bytes.ContainsRune(parts[2], '.') {
+			depth++
+		}
+		if len(parts) > depth {
+			folder := string(bytes.Join(parts[:depth], []byte("/")))
 			w.last[folder] = max(w.last[folder], revision)
 		}
 	}

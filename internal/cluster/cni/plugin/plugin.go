@@ -39,6 +39,7 @@ type Request struct {
 	HostNetwork  bool   `json:"hostNetwork"`
 	PodNamespace string `json:"podNamespace"`
 	PodName      string `json:"podName"`
+	PodUID       string `json:"podUID,omitempty"`
 	Ports        []Port `json:"ports,omitempty"`
 }
 
@@ -107,7 +108,7 @@ func run(base string, getenv func(string) string, stdin io.Reader) (string, erro
 		Node:        c.RuntimeConfig.Annotations[AnnotationNode],
 		HostNetwork: c.RuntimeConfig.Annotations[AnnotationHostNetwork] == "true",
 		PodName:     args["K8S_POD_NAME"], PodNamespace: args["K8S_POD_NAMESPACE"],
-		Ports: c.RuntimeConfig.Ports,
+		PodUID: args["K8S_POD_UID"], Ports: c.RuntimeConfig.Ports,
 	})
 }
 

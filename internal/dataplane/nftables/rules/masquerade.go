@@ -50,9 +50,6 @@ func (r Table) postrouting() []nfnl.Rule {
 		return seq(nfnl.Immediate(nfnl.R(0), nfnl.Number(key)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(r.words)),
 			nfnl.SNAT(r.ID, nfnl.R(r.words)))
 	}
-	link := nfnl.Meta(nfnl.MetaOIFName, nfnl.R(0))
-	longestName := seq(nfnl.Bitwise(nfnl.R(3), nfnl.R(3), []byte{0, 0, 0xff, 0}, nfnl.Number(0)),
-		nfnl.Cmp(nfnl.NotEqual, nfnl.R(3), nfnl.Number(0)))
 	return []nfnl.Rule{
 		r.rule(chainPostrouting, "not translated",
 			hasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal),
@@ -61,9 +58,8 @@ func (r Table) postrouting() []nfnl.Rule {
 			hasBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual),
 			setMark(0), decide(nfnl.Goto, chainSource)),
 		r.rule(chainPostrouting, "to itself", pair, decide(nfnl.Goto, chainSource)),
-		r.rule(chainSource, "pod link of minato up",
-			seq(link, nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte(model.PodLinkPrefix))),
-			longestName, source(nodeAddress)),
+		r.rule(chainSource, "pod link of minato up", nfnl.LongName(nfnl.MetaOIFName, model.PodLinkPrefix),
+			source(nodeAddress)),
 		r.rule(chainSource, "inside a node of minato up", r.inside(r.daddr), source(nodeInside)),
 		r.rule(chainSource, "address of the outgoing link", seq(nfnl.Masquerade())),
 	}

@@ -19,7 +19,7 @@ func (a *Applier) tables() map[*node][]layout {
 	all := map[*node][]layout{}
 	for _, n := range a.nodes {
 		if a.plan != nil {
-			all[n] = n.layouts(n.table)
+			all[n] = n.layouts(n.table)[:len(n.Families)] // without the fence
 		}
 	}
 	return all
@@ -30,7 +30,7 @@ func (a *Applier) Denials() (all []netpol.Denial, missed []string) {
 	for n, tables := range a.tables() {
 		whole := true
 		for _, l := range tables {
-			for _, d := range directions() {
+			for _, d := range netpol.Directions() {
 				first := len(all)
 				err := n.conn.Elements(l.id(), l.name, denied(d), func() { all = all[:first] },
 					func(e nfnl.Element) { all = append(all, decodeDenial(n.Name, d, e)) })

@@ -25,6 +25,7 @@ import (
 	"minato/internal/dataplane/policy"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
+	"minato/internal/sys/guard"
 	"minato/internal/sys/nfnl"
 )
 
@@ -42,9 +43,10 @@ type Applier struct {
 	nodes []*node
 
 	mu       sync.Mutex
-	policies map[model.ObjectName]*model.NetworkPolicy // as they count
+	policies map[model.ObjectName]*model.NetworkPolicy // closed if they are too large by themselves
 	members  map[netip.Addr]*policy.Member
-	closed   map[model.ObjectName]string // with the reason; see netpol.Closed
+	tooLarge map[model.ObjectName]string // with the reason; see netpol.Closed
+	crowded  map[model.ObjectName]string // the same for those that do not fit beside the others
 	plan     *policy.Plan                // nil if there are no policies, or if the kernel may differ
 	settled  bool                        // the kernel has the plan, or rightly has no table
 	narrowed bool                        // open connections may be forbidden by now
@@ -54,7 +56,7 @@ type Applier struct {
 // Open changes nothing yet, so the tables of an earlier process stay in force until the first Update.
 func Open(cfg Config) (*Applier, error) {
 	a := &Applier{cfg: cfg, policies: map[model.ObjectName]*model.NetworkPolicy{},
-		members: map[netip.Addr]*policy.Member{}, closed: map[model.ObjectName]string{}}
+		members: map[netip.Addr]*policy.Member{}, tooLarge: map[model.ObjectName]string{}}
 	for _, n := range cfg.Nodes {
 		conn, err := nfnl.Open(n.Netns)
 		if err != nil {
@@ -81,14 +83,18 @@ func (a *Applier) Update(c policy.Changes) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c.Policies = maps.Clone(c.Policies)
+	mayFit := false
 	for name, p := range c.Policies {
-		delete(a.closed, name)
-		if a.policies[name] = p; p == nil {
+		a.narrowed, mayFit = true, mayFit || len(a.crowded) > 0 && a.policies[name] != nil
+		delete(a.tooLarge, name)
+		if p == nil {
 			delete(a.policies, name)
-		} else if policy.Weight(p) > policy.MaxWeight {
-			c.Policies[name] = a.close(p, fmt.Sprintf("its ports and ranges need more than %d elements", policy.MaxWeight))
+			continue
 		}
-		a.narrowed = true
+		if reason := policy.TooLarge(p); reason != "" {
+			a.tooLarge[name], c.Policies[name] = reason, new(netpol.Closed(*p))
+		}
+		a.policies[name] = c.Policies[name]
 	}
 	for addr, m := range c.Members {
 		a.narrowed = a.narrowed || a.members[addr] != nil
@@ -99,24 +105,27 @@ func (a *Applier) Update(c policy.Changes) error {
 	switch {
 	case a.plan == nil && a.settled && len(a.policies) == 0:
 		return nil
-	case a.plan == nil || len(a.policies) == 0:
-		return a.rebuild()
+	case a.plan == nil || len(a.policies) == 0 || mayFit:
+		return guarded(a.rebuild)
 	}
-	return a.repair(a.apply(a.plan.Update(c)))
+	return a.repair(guarded(func() error { return a.apply(a.plan.Update(c)) }))
 }
 
-// close makes a policy grant nothing, until it changes.
-func (a *Applier) close(p *model.NetworkPolicy, reason string) *model.NetworkPolicy {
-	name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
-	a.closed[name], a.policies[name] = reason, new(netpol.Closed(*p))
-	return a.policies[name]
+// guarded returns a panic as an error. After any error, the plan is discarded.
+func guarded(f func() error) (err error) {
+	if p := guard.Run(func() { err = f() }); p != nil {
+		return p
+	}
+	return err
 }
 
 // Closed returns the policies that grant nothing, each with the reason.
 func (a *Applier) Closed() map[model.ObjectName]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return maps.Clone(a.closed)
+	all := maps.Clone(a.tooLarge)
+	maps.Copy(all, a.crowded)
+	return all
 }
 
 func (a *Applier) apply(steps []policy.Step, err error) error {
@@ -153,12 +162,12 @@ func (a *Applier) repair(cause error) error {
 		return nil
 	}
 	a.cfg.Log.Warn("replacing the tables for NetworkPolicies", "error", cause)
-	return a.rebuild()
+	return guarded(a.rebuild)
 }
 
 // rebuild plans everything again. While the old and the new tables are both in force, they allow what both allow.
 func (a *Applier) rebuild() error {
-	a.plan, a.settled = nil, false
+	a.plan, a.settled, a.crowded = nil, false, nil
 	var plan *policy.Plan
 	if len(a.policies) > 0 {
 		var err error
@@ -191,24 +200,34 @@ func (a *Applier) rebuild() error {
 	return err
 }
 
+// harmless is the number of elements up to which a policy is not the reason why the kernel has no room.
+const harmless = 1000
+
 // prepare closes the heaviest policies until the others fit into the plan and into the kernel.
 func (a *Applier) prepare() (*policy.Plan, error) {
-	for {
+	policies, crowded := maps.Clone(a.policies), map[model.ObjectName]string{}
+	for round := 1; ; round++ {
 		plan := policy.New()
-		_, err := plan.Update(policy.Changes{Policies: a.policies, Members: a.members})
-		reason := fmt.Sprintf("all policies together need more than %d elements, and it is the largest", policy.MaxElements)
-		if err == nil {
+		_, err := plan.Update(policy.Changes{Policies: policies, Members: a.members})
+		reason := fmt.Sprintf("it is among the largest, and together they need more than %d elements", policy.MaxElements)
+		fits := err == nil
+		if fits {
 			err = a.each(func(n *node) error { return n.prepare(plan) })
-			if !errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE) {
-				return plan, err
+			if err == nil {
+				a.crowded = crowded
+				return plan, nil
 			}
 			reason = "the kernel has no room for it: " + err.Error()
 		}
-		heaviest := plan.Heaviest()
-		if heaviest == nil {
+		heaviest, most := plan.Heaviest(round)
+		if len(heaviest) == 0 ||
+			fits && (most <= harmless || !errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)) {
 			return nil, err
 		}
-		a.close(heaviest, reason)
+		for _, p := range heaviest {
+			name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
+			policies[name], crowded[name] = new(netpol.Closed(*p)), reason
+		}
 	}
 }
 
@@ -225,7 +244,7 @@ func (a *Applier) Tend() error {
 	err := a.each((*node).checkRules)
 	if err == nil && a.plan.HasUnused() {
 		awaitPackets()
-		err = a.apply(a.plan.Reap())
+		err = guarded(func() error { return a.apply(a.plan.Reap()) })
 	}
 	if err == nil && time.Since(a.compared) > compareEvery {
 		a.compared, err = time.Now(), a.each(func(n *node) error { return n.compare(a.plan) })

@@ -127,6 +127,28 @@ func TestConnectionsEndWhenTheyBecomeForbiddenAndOthersGoOn(t *testing.T) {
 	}
 }
 
+func TestNoTranslationAndNoOtherFamilyLeadsPastTheEgress(t *testing.T) {
+	w := newWorld(t)
+	node := w.hosts["node1"].ns
+	netnstest.Run(t, node, "ip", "address", "add", "10.96.0.10/32", "dev", "lo")
+	netnstest.Run(t, node, "nft", "add table ip t; add chain ip t c { type nat hook prerouting priority -100; };"+
+		"add rule ip t c ip daddr 10.96.0.7 dnat to 10.96.0.10")
+	link := strings.Fields(netnstest.Run(t, node, "ip", "route", "get", w.hosts["a"].addrs[0].String()))[2]
+	netnstest.Run(t, node, "ip", "address", "add", "fe80::1/64", "dev", link, "nodad")
+	netnstest.Run(t, w.hosts["a"].ns, "ip", "address", "add", "fe80::2/64", "dev", "eth0", "nodad")
+	var eth0 *net.Interface
+	check(t, w.hosts["a"].ns.Do(func() (err error) { eth0, err = net.InterfaceByName("eth0"); return err }))
+	w.hosts["detours"] = host{addrs: []netip.Addr{netip.MustParseAddr("10.96.0.7"),
+		netip.MustParseAddr(fmt.Sprint("fe80::1%", eth0.Index))}}
+	w.expect(map[way]bool{{"a", "detours", "tcp", 80}: true})
+	for i := range w.cfg.Nodes {
+		w.cfg.Nodes[i].Families = w.cfg.Nodes[i].Families[:1]
+	}
+	w.restart()
+	w.set(denyAll)
+	w.expect(map[way]bool{{"a", "detours", "tcp", 80}: false})
+}
+
 func TestAPingEndsToo(t *testing.T) {
 	w := newWorld(t)
 	pings := func() (n int) {
@@ -264,7 +286,7 @@ func TestAPolicyThatTheKernelRefusesGrantsNothing(t *testing.T) {
 		for m := range b.Messages() {
 			size += len(m.Body)
 		}
-		if size > 400_000 {
+		if size > 600_000 {
 			return unix.ENOMEM
 		}
 		return conn.Commit(b)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"minato/internal/dataplane/policy"
@@ -33,18 +34,25 @@ type node struct {
 
 func (n *node) layouts(table string) (all []layout) {
 	for _, f := range n.Families {
-		all = append(all, layout{f, table, n.audit})
+		all = append(all, layout{Family: f, name: table, audit: n.audit})
+	}
+	if len(all) == 1 && all[0].DNS.Is4() && !n.audit {
+		all = append(all, layout{Family: Family{DNS: netip.IPv6Unspecified()}, name: table, fence: true})
 	}
 	return all
 }
 
 // prepare adds a table with all elements of a plan, which drops nothing yet. It spares a table that is in force.
 func (n *node) prepare(plan *policy.Plan) error {
-	rules, err := n.conn.Rules(n.layouts("")[0].id(), Tables()[0], chainForward)
-	if err != nil {
-		return err
+	for _, n.table = range Tables() {
+		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].DNS), n.table, chainForward)
+		if err != nil {
+			return err
+		}
+		if len(rules) == 0 {
+			break
+		}
 	}
-	n.table = Tables()[min(len(rules), 1)]
 	b := nfnl.NewBatch()
 	for _, l := range n.layouts(n.table) {
 		table := nfnl.Table{Family: l.id(), Name: l.name, Comment: "minato NetworkPolicies"}
@@ -85,8 +93,8 @@ func (n *node) activate() error {
 
 // others returns the tables that are not in use. They may be those of another release.
 func (n *node) others() (all []nfnl.Table, err error) {
-	for _, l := range n.layouts("") {
-		tables, err := n.conn.Tables(l.id())
+	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
+		tables, err := n.conn.Tables(family)
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +149,7 @@ func (n *node) apply(step policy.Step) error {
 // encode yields the elements of this table that stand for one of the plan, each with its set.
 func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	return func(yield func(string, nfnl.Element) bool) {
-		if e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.DNS.Is6() {
+		if l.fence || e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.DNS.Is6() {
 			return
 		}
 		addr, id, zero := e.Addrs.Addr().AsSlice(), nfnl.Number(e.Key[0]), nfnl.Number(0)
@@ -190,7 +198,8 @@ func (n *node) checkRules() error {
 		for _, c := range l.chains() {
 			want += len(c.rules)
 		}
-		if len(rules) != want || slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == l.name && t.Dormant }) {
+		dormant := slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == l.name && t.Dormant })
+		if len(rules) != want || dormant {
 			return fmt.Errorf("another program has changed table %s %s", l.id(), l.name)
 		}
 	}

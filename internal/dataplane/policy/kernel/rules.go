@@ -16,8 +16,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Tables returns the two names of the table. A new one is complete and in force before the old one goes.
-func Tables() []string { return []string{"minato-policy-a", "minato-policy-b"} }
+// Tables returns the names that the table can have. A new one is complete and in force before the old one goes. The
+// third name is for the attempt after one that was interrupted.
+func Tables() []string { return []string{"minato-policy-a", "minato-policy-b", "minato-policy-c"} }
 
 // A node remembers MaxDenials denials for each direction and IP family, each until DenialLife after its last packet.
 const (
@@ -35,8 +36,6 @@ const (
 // denied names the chain for the denied packets of a direction, and the set that remembers them.
 func denied(d netpol.Direction) string { return string(d) + "-denied" }
 
-func directions() []netpol.Direction { return []netpol.Direction{netpol.Egress, netpol.Ingress} }
-
 // Family is an IP family of a node.
 type Family struct {
 	Pods netip.Prefix // of this node
@@ -52,6 +51,7 @@ type layout struct {
 	Family
 	name  string
 	audit bool
+	fence bool // the cluster lacks this IP family, but pods could reach their node at its link-local address
 }
 
 type exprs = []nfnl.Expr
@@ -72,6 +72,9 @@ func (l layout) load(destination bool, to int) nfnl.Expr {
 }
 
 func (l layout) sets() []nfnl.Set {
+	if l.fence {
+		return nil
+	}
 	addr, length, mark := nfnl.TypeAddr4, uint32(4*l.words()), nfnl.TypeMark
 	if l.DNS.Is6() {
 		addr = nfnl.TypeAddr6
@@ -87,7 +90,7 @@ func (l layout) sets() []nfnl.Set {
 		{Name: string(policy.Page), KeyType: port, KeyLen: 12},
 		{Name: setSelf, KeyType: nfnl.Concat(addr, addr), KeyLen: 2 * length},
 	}
-	for _, d := range directions() {
+	for _, d := range netpol.Directions() {
 		all = append(all, nfnl.Set{Name: denied(d), Flags: nfnl.Dynamic | nfnl.Timeout, Size: MaxDenials,
 			KeyType: nfnl.Concat(addr, addr, nfnl.TypeProto, nfnl.TypePort), KeyLen: 2*length + 8,
 			DefaultTimeoutMS: uint64(DenialLife.Milliseconds())})
@@ -142,25 +145,28 @@ func podLink(d netpol.Direction) exprs {
 	if d == netpol.Ingress {
 		link = nfnl.MetaOIFName
 	}
-	return append(is(nfnl.Meta(link, nfnl.R(0)), nfnl.Equal, []byte(model.PodLinkPrefix)),
-		nfnl.Bitwise(nfnl.R(3), nfnl.R(3), []byte{0, 0, 0xff, 0}, nfnl.Number(0)),
-		nfnl.Cmp(nfnl.NotEqual, nfnl.R(3), nfnl.Number(0)))
+	return nfnl.LongName(link, model.PodLinkPrefix)
 }
 
 // chains returns all chains. Packets are judged after their destination is translated, and before their source is.
 func (l layout) chains() []chain {
+	if l.fence {
+		return []chain{l.chain("input", slices.Concat(podLink(netpol.Egress), verdict(nfnl.Drop, ""))).
+			at("filter", nfnl.Input, nfnl.PriorityFilter+1)}
+	}
 	accept, proxy := verdict(nfnl.Accept, ""), netpol.ProxyAddr(l.Pods).AsSlice()
 	known := slices.Concat(inState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
 	judge := func(d netpol.Direction) exprs { return slices.Concat(podLink(d), verdict(nfnl.Jump, string(d))) }
 	first := append([]exprs{known}, l.strays()...)
-	toDNS := func(op nfnl.CmpOp) exprs { return slices.Concat(is(l.load(true, 0), op, l.DNS.AsSlice()), accept) }
+	notToDNS := slices.Concat(is(l.load(true, 0), nfnl.NotEqual, l.DNS.AsSlice()), accept)
+	wasToDNS := slices.Concat(is(nfnl.OriginalDestination(l.id(), nfnl.R(0)), nfnl.Equal, l.DNS.AsSlice()), accept)
 	return slices.Concat(l.direction(netpol.Egress), l.direction(netpol.Ingress), l.strayChains(), []chain{
 		l.chain(chainForward, slices.Concat(first, []exprs{judge(netpol.Egress), judge(netpol.Ingress)})...).
 			at("filter", nfnl.Forward, nfnl.PriorityFilter+1),
-		l.chain("input", slices.Concat(first, []exprs{toDNS(nfnl.Equal), judge(netpol.Egress)})...).
+		l.chain("input", slices.Concat(first, []exprs{wasToDNS, judge(netpol.Egress)})...).
 			at("filter", nfnl.Input, nfnl.PriorityFilter+1),
 		// Port 53 may be redirected to another one.
-		l.chain("dns", toDNS(nfnl.NotEqual), known, judge(netpol.Egress)).
+		l.chain("dns", notToDNS, known, judge(netpol.Egress)).
 			at("filter", nfnl.Prerouting, nfnl.PriorityDNAT-2),
 		// The node reaches its own pods freely, but its proxy does not. So the proxy gets an address of its own.
 		l.chain("proxy-source", slices.Concat(
@@ -193,7 +199,7 @@ func (l layout) strays() []exprs {
 // strayChains end the stray packets of isolated pods. A reset tells the sender at once, as the other end would.
 func (l layout) strayChains() []chain {
 	var isolated []exprs
-	for _, d := range directions() {
+	for _, d := range netpol.Directions() {
 		isolated = append(isolated, slices.Concat(podLink(d), l.subjects(d),
 			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(rSubjects), make([]byte, 8))}, verdict(nfnl.Goto, chainEnd)))
 	}
@@ -209,22 +215,27 @@ func (l layout) subjects(d netpol.Direction) exprs {
 	return exprs{l.load(d == netpol.Ingress, 0), nfnl.LookupMap(string(policy.Pod), nfnl.R(0), nfnl.R(rSubjects-1))}
 }
 
-// direction returns the chains that judge a packet. They return to their caller if it may pass.
+// direction returns the chains that judge a packet. They return to their caller if it may pass. A commit between two
+// rules can make both miss, so a packet is judged again before it is denied.
 func (l layout) direction(d netpol.Direction) []chain {
-	subject := rSubjects + slices.Index(directions(), d)
-	entry := l.chain(string(d), slices.Concat(l.subjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subject), nfnl.Number(0))},
+	again := string(d) + "-again"
+	return slices.Concat(l.judge(d, string(d), again), l.judge(d, again, denied(d)), []chain{l.denials(d)})
+}
+
+func (l layout) judge(d netpol.Direction, name, otherwise string) []chain {
+	subject := rSubjects + slices.Index(netpol.Directions(), d)
+	entry := l.chain(name, slices.Concat(l.subjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subject), nfnl.Number(0))},
 		verdict(nfnl.Return, "")))
 	noClass := nfnl.Immediate(nfnl.R(subject+1), make([]byte, 8))
-	anyone := l.chain(string(d)+"-anyone", grants(append(l.subjects(d), noClass), subject, denied(d))...)
-	all := []chain{anyone, l.denials(d)}
+	anyone := l.chain(name+"-anyone", grants(append(l.subjects(d), noClass), subject, otherwise)...)
+	all := []chain{anyone}
 	for bits := l.DNS.BitLen(); bits >= 0; bits -= policy.Stride {
 		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.words()-bits/8)...)
 		class := exprs{l.load(d == netpol.Egress, 0), nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
 			nfnl.Immediate(nfnl.R(l.words()), nfnl.Number(uint32(bits))),
 			nfnl.LookupMap(string(policy.Peer), nfnl.R(0), nfnl.R(subject+1))}
-		name := fmt.Sprint(d, "-", bits)
-		entry.rules = append(entry.rules, slices.Concat(class, verdict(nfnl.Goto, name)))
-		all = append(all, l.chain(name, grants(slices.Concat(l.subjects(d), class), subject, anyone.Name)...))
+		c := l.chain(fmt.Sprint(name, "-", bits), grants(slices.Concat(l.subjects(d), class), subject, anyone.Name)...)
+		entry.rules, all = append(entry.rules, slices.Concat(class, verdict(nfnl.Goto, c.Name))), append(all, c)
 	}
 	entry.rules = append(entry.rules, verdict(nfnl.Goto, anyone.Name))
 	return append(all, entry)

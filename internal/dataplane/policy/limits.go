@@ -1,0 +1,70 @@
+package policy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// The limits of one policy. maxPairs limits the time for planning it.
+const (
+	maxWeight = 20_000
+	maxPairs  = 1_000_000
+)
+
+// MaxElements limits the ranges, grants and ports of all policies together.
+const MaxElements = 250_000
+
+// ErrTooLarge says that a Plan needs more than MaxElements. Only its method Heaviest may be used afterwards.
+var ErrTooLarge = errors.New("the NetworkPolicies need too many elements")
+
+// TooLarge says why a policy must not be given to a Plan; empty if it may. It counts the elements for one pod, as if
+// each selector matched one class.
+func TooLarge(p *model.NetworkPolicy) string {
+	weight := 0
+	for _, d := range netpol.Directions() {
+		rules, isolates := d.Rules(*p)
+		peers, ports := 0, 0
+		for i := 0; isolates && i < len(rules) && weight <= maxWeight; i++ {
+			r := rules[i]
+			peers, ports = peers+max(len(r.Peers), 1), ports+len(r.Ports)
+			if weight += countPorts(r.Ports); len(r.Peers) == 0 {
+				weight++
+			}
+			for _, peer := range r.Peers {
+				weight += max(countPieces(peer), 1)
+			}
+		}
+		if peers*ports > maxPairs {
+			return fmt.Sprintf("its %d peers and %d ports make more than %d pairs", peers, ports, maxPairs)
+		}
+	}
+	if weight > maxWeight {
+		return fmt.Sprintf("its ports and ranges need more than %d elements", maxWeight)
+	}
+	return ""
+}
+
+// Heaviest returns the policies with the most elements, after the first Update. They are as many as the plan must lose
+// to fit, and at least some number. But each has half as many elements as the first, which has most.
+func (p *Plan) Heaviest(least int) (heaviest []*model.NetworkPolicy, most int) {
+	all := slices.SortedFunc(maps.Values(p.policies), func(a, b *policy) int {
+		return cmp.Or(b.cost-a.cost, cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	excess := -MaxElements
+	for _, each := range all {
+		excess, most = excess+each.cost, max(most, each.cost)
+	}
+	for _, each := range all {
+		if each.cost == 0 || 2*each.cost < most || excess <= 0 && len(heaviest) >= least {
+			break
+		}
+		heaviest, excess = append(heaviest, each.NetworkPolicy), excess-each.cost
+	}
+	return heaviest, most
+}
