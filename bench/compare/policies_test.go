@@ -22,12 +22,13 @@ import (
 
 var (
 	policyCounts = flag.String("policies", "10,1000,10000", "numbers of NetworkPolicies, and of pods, in TestPolicies")
-	policyWait   = flag.Duration("policy-wait", time.Minute, "how long TestPolicies waits for one change")
+	policyWait   = flag.Duration("policy-wait", 45*time.Second, "how long TestPolicies waits for one change")
 )
 
 const (
-	localPods = 100
-	gatedPort = 8082 // the server opens it for pods with the label gate=open
+	localPods  = 100
+	collection = 12 * time.Second // until minato has returned its garbage
+	gatedPort  = 8082             // the server opens it for pods with the label gate=open
 )
 
 func engines() []peer {
@@ -56,8 +57,8 @@ func policyPod(i int, gate string) *corev1.Pod {
 			PodIPs: []corev1.PodIP{{IP: addr.String()}}}}
 }
 
-// policyAPI has n workloads. The policy of each admits the next one, and lets it reach the one before.
-func policyAPI(n int) *feed.Server {
+// policyAPI has n workloads. The first ones have a policy, which admits the next one and lets it reach the one before.
+func policyAPI(n, policies int) *feed.Server {
 	api := feed.New()
 	api.Set(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}},
 		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: nodeName}, Spec: corev1.NodeSpec{PodCIDR: podRange},
@@ -79,18 +80,25 @@ func policyAPI(n int) *feed.Server {
 			spec.Ingress = append(spec.Ingress, networkingv1.NetworkPolicyIngressRule{From: with("gate", "open"),
 				Ports: port(corev1.ProtocolUDP, gatedPort)})
 		}
-		api.Set(policyPod(i, "shut"), &networkingv1.NetworkPolicy{Spec: spec,
-			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprint("policy", i)}})
+		if api.Set(policyPod(i, "shut")); i < policies {
+			api.Set(&networkingv1.NetworkPolicy{Spec: spec,
+				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprint("policy", i)}})
+		}
 	}
 	return api
 }
 
-// newPodWorld has links like those of `minato up`, and tracks connections as every node does.
+// newPodWorld has links like those of `minato up`.
 func newPodWorld(t *testing.T) *world {
 	w := newWorldWithLinks(t, "pod000000")
+	w.track(t)
+	return w
+}
+
+// track makes the node track connections, as every node does for its Services.
+func (w *world) track(t *testing.T) {
 	netnstest.Run(t, w.node, "nft", "add table ip base; add chain ip base out { type nat hook postrouting priority 100; };"+
 		"add rule ip base out ip daddr 192.0.2.1 masquerade")
-	return w
 }
 
 // gate sends datagrams of new connections until one arrives, or until none has for a while. It returns the time of the
@@ -123,10 +131,18 @@ func (w *world) gate(t *testing.T, open bool) (time.Time, bool) {
 	return time.Time{}, false
 }
 
+// awaitRest is awaitIdle for a program that starts many others.
+func (r *running) awaitRest() {
+	for began, before := time.Now(), time.Duration(-1); time.Since(began) < *policyWait && before != r.cpu(); {
+		before = r.cpu()
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
 func TestPolicies(t *testing.T) {
 	needPrograms(t)
-	fmt.Print("| policies | | first sync | RSS MB | kernel MB | a pod's change p50 | its CPU | a new connection | " +
-		"to one without policies (range) |\n|---|---|---|---|---|---|---|---|---|\n")
+	fmt.Print("| policies | | first sync | MB | of them for policies | a pod's change p50 | its CPU | a new connection | " +
+		"to one without policies (quartiles) |\n|---|---|---|---|---|---|---|---|---|\n")
 	for text := range strings.SplitSeq(*policyCounts, ",") {
 		n, err := strconv.Atoi(text)
 		if err != nil {
@@ -141,7 +157,13 @@ func TestPolicies(t *testing.T) {
 }
 
 func policyRow(t *testing.T, p peer, n int) string {
-	w, plain, api := newPodWorld(t), newPodWorld(t), policyAPI(n)
+	w, plain, api := newPodWorld(t), newPodWorld(t), policyAPI(n, n)
+	few := plain.start(t, p, policyAPI(n, 2))
+	plain.gate(t, false)
+	time.Sleep(collection)
+	base := few.rss() + few.kernelMemory()
+	few.stop()
+	plain.track(t)
 	r := w.start(t, p, api)
 	synced, ok := w.gate(t, false)
 	if r.exited() {
@@ -149,9 +171,9 @@ func policyRow(t *testing.T, p peer, n int) string {
 	} else if !ok {
 		return fmt.Sprintf("none within %v | | | | | |", *policyWait)
 	}
-	time.Sleep(8 * time.Second) // for the garbage collector
-	r.awaitIdle(t, 200*time.Millisecond)
-	rss, kernel, cpu := r.rss(), r.kernelMemory(), r.cpu()
+	time.Sleep(collection)
+	r.awaitRest()
+	memory, cpu := r.rss()+r.kernelMemory(), r.cpu()
 	var times []time.Duration
 	for began := time.Now(); len(times) < 100 && (len(times) < 3 || time.Since(began) < 10*time.Second); {
 		changed := time.Now()
@@ -162,15 +184,15 @@ func policyRow(t *testing.T, p peer, n int) string {
 			t.Fatalf("a change has not arrived:\n%s", r.output())
 		}
 		times = append(times, arrived.Sub(changed))
-		r.awaitIdle(t, 20*time.Millisecond)
+		r.awaitRest()
 	}
 	cpu = (r.cpu() - cpu) / time.Duration(2*len(times))
 	var costs, ratios []float64
-	for range 15 {
+	for range 101 {
 		var both []time.Duration
 		for _, each := range []*world{plain, w} {
 			each.onPath(t, func(c *path) error {
-				d, err := c.connections(netip.AddrPortFrom(serverAddr, connectionPort), 2000)
+				d, err := c.connections(netip.AddrPortFrom(serverAddr, connectionPort), 300)
 				both = append(both, d)
 				return err
 			})
@@ -178,6 +200,7 @@ func policyRow(t *testing.T, p peer, n int) string {
 		costs, ratios = append(costs, float64(both[1])/1000), append(ratios, float64(both[1])/float64(both[0]))
 	}
 	return fmt.Sprintf("%v | %.0f | %.0f | %v | %v | %.1f µs | %.2f (%.2f to %.2f)",
-		synced.Sub(r.started).Round(10*time.Millisecond), rss, kernel, median(times).Round(10*time.Microsecond),
-		cpu.Round(100*time.Microsecond), median(costs), median(ratios), at(ratios, 0), at(ratios, 1))
+		synced.Sub(r.started).Round(10*time.Millisecond), memory, memory-base,
+		median(times).Round(10*time.Microsecond),
+		cpu.Round(100*time.Microsecond), median(costs), median(ratios), at(ratios, 0.25), at(ratios, 0.75))
 }

@@ -177,7 +177,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 	fl.BoolVar(&f.gatewayAPI, "gateway-api", true,
 		"install the CRDs of the Gateway API and the GatewayClass minato; --gateway-api=false leaves them out")
 	fl.Var(client.OneValue(&f.cfg.NetworkPolicy, "", netpol.ParseMode), "network-policy",
-		"enforce NetworkPolicies, only audit them, or turn them off (default: enforce; audit if the cluster already has some)")
+		"what becomes of NetworkPolicies: enforce, audit or off (default: enforce; audit if an earlier release has "+
+			"stored some)")
 	fl.BoolVar(&f.cfg.LANAccess, "lan-access", false,
 		"allow other machines to reach load balancer addresses, NodePorts and the API through this machine")
 	fl.Var(client.NumberValue(&f.cfg.RegistryPort, 0, math.MaxUint16), "registry-port",

@@ -20,7 +20,7 @@ const (
 	NoEndpoints        Code = "NoEndpoints"        // a Service or one of its ports has no ready endpoint
 	PortUndeclared     Code = "PortUndeclared"     // no container declares the targetPort
 	PortClosed         Code = "PortClosed"         // no program seems to listen at the targetPort
-	PolicyBlocks       Code = "PolicyBlocks"       // NetworkPolicies keep all clients out
+	PolicyBlocks       Code = "PolicyBlocks"       // NetworkPolicies keep all clients out, or the proxy
 	AliasBroken        Code = "AliasBroken"        // the externalName has no address
 	AddressConflict    Code = "AddressConflict"    // something else has an address and port of the Service
 	AddressMissing     Code = "AddressMissing"     // a Service or a Gateway has no load balancer address

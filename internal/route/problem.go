@@ -6,6 +6,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route/ingress"
+	"minato/internal/route/table"
 )
 
 // Findings lists the mistakes in an Ingress, for its owner.
@@ -28,6 +29,23 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 // BackendProblem says why an Ingress cannot use a backend; nil if it can. The Ingress need not be served.
 func BackendProblem(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Finding {
 	return planPool(ingress.PoolName(i, b, model.Upstream{}), s.On(new(model.Node))).Problem
+}
+
+// BackendPort returns the port of the Service that a backend of an Ingress names; nil if there is none.
+func BackendPort(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Port {
+	return portOf(s, ingress.PoolName(i, b, model.Upstream{}))
+}
+
+// RouteBackendPort is BackendPort for a route that the proxy serves.
+func RouteBackendPort(s *model.Snapshot, b model.RouteBackend) *model.Port {
+	return portOf(s, table.PoolName{Service: b.Service, Port: b.Port})
+}
+
+func portOf(s *model.Snapshot, n table.PoolName) *model.Port {
+	if svc := s.Service(n.Service); svc != nil {
+		return findPort(svc, n, model.TCP)
+	}
+	return nil
 }
 
 // Version increases from one plan to the next if an Ingress or its problems may have changed, but not with the

@@ -115,8 +115,9 @@ func (s guardedShop) usualPolicies(t *testing.T) {
 	applyPolicy(t, s.World, "default", "dns", allowDNS)
 	applyPolicy(t, s.World, "default", "nginx", allowNginx)
 	s.await(t, "name", "proxy")
-	mustVerb(t, s.World, "status")
+	wantText(t, mustVerb(t, s.World, "status"), "4 in the mode enforce")
 	mustVerb(t, s.World, "diff")
+	mustVerb(t, s.World, "explain", "--all", "-n", "default")
 }
 
 func TestNetworkPoliciesAreEnforcedAndExplained(t *testing.T) {
@@ -188,6 +189,7 @@ func (s guardedShop) denials(t *testing.T) {
 		"for NetworkPolicies, the proxy is a pod with app.kubernetes.io/name=minato-ingress"}
 	own := s.Verb("explain", url, "--from", "lan").Output()
 	wantText(t, own, append(why, "the kernel has counted")...)
+	wantText(t, s.Verb("explain", "--all").Output(), "the proxy may not connect to port 80 of the pods of Service default/web")
 	if strings.Contains(own, "this is assumed") {
 		t.Errorf("explain has doubts about minato itself:\n%s", own)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/inspect/report"
+	"minato/internal/model/netpol"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/text/plural"
 )
@@ -27,10 +28,17 @@ type state struct {
 	Problems   []report.Problem   `json:"problems,omitempty"`
 	Warnings   []report.Problem   `json:"warnings,omitempty"` // they leave the cluster healthy
 	Sessions   []status.Session   `json:"sessions,omitempty"` // of BGP
+	Policies   *policyState       `json:"networkPolicies,omitempty"`
 
 	nodes      int
 	port       uint16 // of the API
 	conditions string // a line for each node with which something is not as usual
+}
+
+// policyState is present if there are NetworkPolicies.
+type policyState struct {
+	Count int         `json:"count"`
+	Mode  netpol.Mode `json:"mode"`
 }
 
 // state reads what every component has reached by now.
@@ -48,6 +56,9 @@ func (c control) state(now time.Time) state {
 	}
 	problems, warnings := report.Findings(c.Board, snapshot)
 	s.Problems, s.Warnings = append(s.Problems, problems...), warnings
+	if n := c.Policies.Count(); n > 0 {
+		s.Policies = &policyState{n, c.Settings.NetworkPolicy}
+	}
 	s.setSessions(c.Board.Sessions())
 	s.Healthy = s.healthy(now)
 	return s
@@ -95,6 +106,9 @@ func (s state) writeText(w io.Writer, now time.Time) error {
 	}
 	for _, p := range s.Warnings {
 		fmt.Fprintf(t, "%s\t%s\t\t\t\twarning: %s\n", p.Node, p.Part, p.Error)
+	}
+	if p := s.Policies; p != nil {
+		fmt.Fprintf(t, "\tnetwork policies\t\t\t\t%d in the mode %s\n", p.Count, p.Mode)
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -62,7 +62,8 @@ func (m *members) detach(id string) {
 		return
 	}
 	delete(m.byID, id)
-	if m.byPod[s.Pod] = slices.DeleteFunc(m.byPod[s.Pod], func(o *sandbox) bool { return o == s }); len(m.byPod[s.Pod]) == 0 {
+	m.byPod[s.Pod] = slices.DeleteFunc(m.byPod[s.Pod], func(o *sandbox) bool { return o == s })
+	if len(m.byPod[s.Pod]) == 0 {
 		delete(m.byPod, s.Pod)
 	}
 	for _, a := range s.Addrs {

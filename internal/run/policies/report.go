@@ -28,6 +28,9 @@ func (e *Enforcer) Engine() *netpol.Engine {
 	return engine
 }
 
+// Count returns the number of policies.
+func (e *Enforcer) Count() int { return e.policies.Len() }
+
 // Warning says so if the cluster has policies, but does not enforce them.
 func (e *Enforcer) Warning() string {
 	if e.policies.Len() == 0 {

@@ -8,6 +8,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
+	"minato/internal/inspect/explain/policy"
 	"minato/internal/model"
 )
 
@@ -17,6 +18,8 @@ type checker struct {
 	report Report
 	broken map[model.ServiceName]string // why a Service has no backend at all
 	listed map[string]bool              // the lines of report.NotChecked
+
+	policies *policy.Facts // nil until the first Service needs it
 }
 
 // Run looks at every Service, Ingress, Gateway and route of a namespace; "" stands for all. It has no client in mind,

@@ -183,6 +183,8 @@ func (c gatewayCheck) rule(r *model.Route, index int, own bool) {
 		case b.Weight > 0 && c.broken[b.Service] != "" && !c.Planned: // in manifests, one mistake should have one finding
 			found(model.BackendNotReady, Broken, at, fmt.Sprintf("its backend is Service %s, and %s", b.Service,
 				c.broken[b.Service]))
+		case b.Weight > 0 && own && r.Ref.Kind != model.KindTCPRoute && r.Ref.Kind != model.KindUDPRoute:
+			c.closedToProxy(r.Ref, at, b.Service, route.RouteBackendPort(c.Snapshot, b))
 		}
 	}
 	for _, m := range rule.Mirrors {

@@ -70,6 +70,9 @@ func (c ingressCheck) ingressBackend(i *model.Ingress, b model.IngressBackend, f
 	case c.broken[name] != "" && !c.Planned: // in manifests, one mistake should have one finding
 		c.found(model.BackendNotReady, Broken, "Ingress", i.Name, field+".name",
 			fmt.Sprintf("its backend is Service %s, and %s", name, c.broken[name]))
+	case i.Served:
+		c.closedToProxy(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, field+".name", name,
+			route.BackendPort(c.Snapshot, i, b))
 	}
 }
 

@@ -17,7 +17,6 @@ import (
 // serviceCheck checks Services.
 type serviceCheck struct {
 	*checker
-	policies  *policy.Facts // nil until it is needed
 	conflicts map[model.ServiceName][]model.Conflict
 }
 
@@ -174,6 +173,17 @@ func (c *serviceCheck) closedPort(s *model.Service, index int) {
 	}
 	if reason, advice := c.policies.ClosedPort(s, s.Ports[index]); reason != "" {
 		c.found(model.PolicyBlocks, Doubtful, "Service", s.Name, fmt.Sprintf("spec.ports[%d]", index), reason, advice)
+	}
+}
+
+// closedToProxy reports a backend of an Ingress or a route that NetworkPolicies keep the proxy from.
+func (c *checker) closedToProxy(by model.ObjectRef, field string, name model.ServiceName, port *model.Port) {
+	if c.policies == nil || port == nil {
+		return
+	}
+	if reason := c.policies.ClosedToProxy(c.Snapshot.Service(name), *port); reason != "" {
+		c.found(model.PolicyBlocks, Broken, by.Kind, by.ObjectName, field, reason,
+			"`minato explain` with one of its URLs prints a policy that admits the proxy")
 	}
 }
 

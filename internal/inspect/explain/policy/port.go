@@ -10,22 +10,9 @@ import (
 // ClosedPort says so if NetworkPolicies let no client reach any backend at a port of a Service; empty otherwise.
 func (f *Facts) ClosedPort(s *model.Service, port model.Port) (reason, advice string) {
 	policies := f.policies(s.Name.Namespace)
-	if len(policies) == 0 {
-		return "", ""
-	}
-	f.preload(s)
-	var closed netpol.Decision
-	var last party
-	var target uint16
-	for b := range s.Backends(port.Name, port.Protocol) {
-		if b.Target == "" || b.Addr.Port() == 0 {
-			return "", ""
-		}
-		last, target = f.podNamed(b.Target, b.NodeName), b.Addr.Port()
-		if closed = netpol.Admits(policies, last.Pod, target, port.Protocol); closed.Allowed != netpol.No {
-			return "", ""
-		}
-	}
+	closed, last, target := f.closed(s, port, func(to party, target uint16) netpol.Decision {
+		return netpol.Admits(policies, to.Pod, target, port.Protocol)
+	})
 	if target == 0 {
 		return "", ""
 	}
@@ -41,4 +28,41 @@ func (f *Facts) ClosedPort(s *model.Service, port model.Port) (reason, advice st
 			port.Port, target)
 	}
 	return reason, advice
+}
+
+// ClosedToProxy says so if `minato up` keeps its proxy from all backends at a port of a Service; empty otherwise.
+func (f *Facts) ClosedToProxy(s *model.Service, port model.Port) string {
+	if f.world.Engine == nil || !f.world.Enforced {
+		return ""
+	}
+	closed, _, target := f.closed(s, port, func(to party, target uint16) netpol.Decision {
+		proxy := f.inFamily(f.ownProxy(""), to.Addrs.Addr().Is6())
+		return netpol.Decide(f.policies(s.Name.Namespace), netpol.Ingress,
+			netpol.Connection{From: proxy.End, To: to.End, Port: target, Protocol: port.Protocol})
+	})
+	if target == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the proxy may not connect to port %d of the pods of Service %s, because of %s", target, s.Name,
+		named(policyNames(closed.Policies)))
+}
+
+// closed returns the last backend at a port, if decide denies all of them. Otherwise target is 0.
+func (f *Facts) closed(s *model.Service, port model.Port,
+	decide func(to party, target uint16) netpol.Decision) (closed netpol.Decision, last party, target uint16) {
+	if len(f.policies(s.Name.Namespace)) == 0 {
+		return closed, last, 0
+	}
+	f.preload(s)
+	for b := range s.Backends(port.Name, port.Protocol) {
+		if b.Target == "" || b.Addr.Port() == 0 {
+			return closed, last, 0
+		}
+		last, target = f.podNamed(b.Target, b.NodeName), b.Addr.Port()
+		last.Addrs = single(b.Addr.Addr())
+		if closed = decide(last, target); closed.Allowed != netpol.No {
+			return closed, last, 0
+		}
+	}
+	return closed, last, target
 }

@@ -52,8 +52,8 @@ func Result(w io.Writer, r explain.Result) error {
 	}
 	p.lines("netpol", decisions(r.NetworkPolicies))
 	if c := r.Counted; c != nil {
-		p.line("counted", "by the kernel of %s, to this port so far: %d forwarded, %d refused, %d dropped", r.Node,
-			c.Forwarded, c.Refused, c.Dropped)
+		p.line("counted", "by the kernel of %s, to this port so far: %d forwarded, %d refused, %d dropped%s", r.Node,
+			c.Forwarded, c.Refused, c.Dropped, map[bool]string{true: ", before NetworkPolicies"}[r.NetworkPolicies != nil])
 	}
 	p.lines("kernel", r.Kernel)
 	p.probe(r.Probe)
