@@ -3,6 +3,7 @@
 package walkthrough
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -126,6 +127,7 @@ func TestNetworkPoliciesAreEnforcedAndExplained(t *testing.T) {
 	t.Run("the usual policies work as written", s.usualPolicies)
 	t.Run("a pod is judged from its first packet", s.eagerPods)
 	t.Run("every command knows of a denial", s.denials)
+	t.Run("a static pod has the policies of its mirror", s.staticPod)
 	t.Run("the rules outlive the process", s.restarts)
 	t.Run("a policy that is too large gets an Event", func(t *testing.T) {
 		var ports []string
@@ -196,6 +198,20 @@ func (s guardedShop) denials(t *testing.T) {
 	wantText(t, s.Shell("/", "minato explain "+url+" --from node/node1 --kubeconfig "+s.Kubeconfig()).Output(), why...)
 	wantText(t, s.OnLAN("curl", "-fsS", "http://"+world.At(s.nodes[0], 10249)+"/metrics").Stdout,
 		`minato_network_policies{state="enforce"} 7`, `minato_network_policy_denied_packets_total{direction="ingress"}`)
+}
+
+func (s guardedShop) staticPod(t *testing.T) {
+	dir := filepath.Join(s.StateDir, "nodes", "node2", "manifests")
+	pod := strings.TrimSuffix(shellPod("static", "wget -qO/dev/null web && echo served; sleep 1d"), "---\n")
+	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+"/pod.yaml", []byte("---\n"+pod), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	world.Eventually(t, podTime, func() error {
+		if r := s.Verb("kubectl", "logs", "static-node2"); !strings.Contains(r.Stdout, "served") {
+			return errors.New(r.Output())
+		}
+		return nil
+	})
 }
 
 func (s guardedShop) restarts(t *testing.T) {

@@ -43,6 +43,7 @@ type output struct {
 	step   Step
 	lastID uint32
 	size   int // see MaxElements
+	work   int // of the current Update or Reap; see maxWork
 }
 
 func (o *output) newID() uint32 {
@@ -52,9 +53,12 @@ func (o *output) newID() uint32 {
 
 func (o *output) add(e Element)    { o.step = append(o.step, Op{e, false}) }
 func (o *output) remove(e Element) { o.step = append(o.step, Op{e, true}) }
-func (o *output) full() bool       { return o.size > MaxElements }
+func (o *output) full() bool       { return o.size > MaxElements || o.work > maxWork }
 
 func (o *output) take() (s Step) {
 	s, o.step = o.step, nil
 	return s
 }
+
+// spend records work that a policy has caused.
+func (o *output) spend(by *policy, work int) { o.work, by.work = o.work+work, by.work+work }

@@ -35,14 +35,23 @@ func (g *grants) add(s *subject, c *class) {
 		return
 	}
 	open, by := s.ports(c)
+	for r := range by {
+		g.out.spend(r.of, 1+len(r.ports))
+	}
 	if anyone := s.grants[nil]; len(open) == 0 || anyone != nil && slices.Equal(anyone.ports, open) {
 		return
 	}
 	l := g.list(open)
 	for r := range by {
-		if r.of.cost++; l.users == 0 {
+		if l.users == 0 {
 			r.of.cost += countPorts(r.ports)
 		}
+		if c == nil {
+			r.of.cost++
+		}
+	}
+	if c != nil { // the rarest term has made this class differ from the others
+		slices.MinFunc(c.terms, func(a, b *term) int { return len(a.classes) - len(b.classes) }).owner.cost++
 	}
 	l.users++
 	s.grants[c] = l

@@ -20,8 +20,18 @@ const (
 // MaxElements limits the ranges, grants and ports of all policies together.
 const MaxElements = 250_000
 
-// ErrTooLarge says that a Plan needs more than MaxElements. Only its method Heaviest may be used afterwards.
-var ErrTooLarge = errors.New("the NetworkPolicies need too many elements")
+// maxWork limits the time and the memory of one Update to some seconds and some hundred MB. A comparison counts 1, and
+// an entry in a set of a term counts memberWork.
+const (
+	maxWork    = 20_000_000
+	memberWork = 4
+)
+
+// load is the share of a policy in the nearer one of the two limits, in elements.
+func (p *policy) load() int { return max(p.cost, p.work/(maxWork/MaxElements)) }
+
+// ErrTooLarge says that a Plan needs more than MaxElements, or too much work. Only its method Heaviest may be used afterwards.
+var ErrTooLarge = errors.New("the NetworkPolicies need too many elements or comparisons")
 
 // TooLarge says why a policy must not be given to a Plan; empty if it may. It counts the elements for one pod, as if
 // each selector matched one class.
@@ -54,17 +64,17 @@ func TooLarge(p *model.NetworkPolicy) string {
 // to fit, and at least some number. But each has half as many elements as the first, which has most.
 func (p *Plan) Heaviest(least int) (heaviest []*model.NetworkPolicy, most int) {
 	all := slices.SortedFunc(maps.Values(p.policies), func(a, b *policy) int {
-		return cmp.Or(b.cost-a.cost, cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(b.load()-a.load(), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	excess := -MaxElements
 	for _, each := range all {
-		excess, most = excess+each.cost, max(most, each.cost)
+		excess, most = excess+each.load(), max(most, each.load())
 	}
 	for _, each := range all {
-		if each.cost == 0 || 2*each.cost < most || excess <= 0 && len(heaviest) >= least {
+		if each.load() == 0 || 2*each.load() < most || excess <= 0 && len(heaviest) >= least {
 			break
 		}
-		heaviest, excess = append(heaviest, each.NetworkPolicy), excess-each.cost
+		heaviest, excess = append(heaviest, each.NetworkPolicy), excess-each.load()
 	}
 	return heaviest, most
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -57,12 +58,11 @@ type term struct {
 	text      string
 	peer      model.PolicyPeer
 	namespace string
+	owner     *policy // the first that has needed it
 	keys      []string
 	subjects  set[*subject]
 	classes   set[*class]
 }
-
-func (t *term) matches(a *address) bool { return a.end().Is(t.peer, t.namespace) == netpol.Yes }
 
 // class stands for the addresses that match the same terms, and have the same named ports.
 type class struct {
@@ -126,8 +126,8 @@ func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
 	}
 	t := p.terms[text]
 	if t == nil {
-		t = &term{id: p.out.newID(), text: text, peer: peer, namespace: namespace, subjects: set[*subject]{},
-			classes: set[*class]{}}
+		t = &term{id: p.out.newID(), text: text, peer: peer, namespace: namespace, owner: of,
+			subjects: set[*subject]{}, classes: set[*class]{}}
 		t.keys = selectorKeys(peer, namespace, func(key string) int { return len(p.index[key]) + len(p.termIndex[key]) })
 		p.terms[text] = t
 		p.termIndex.add(t.keys, t)
@@ -156,10 +156,15 @@ func (p *peers) count(t *term, by int) {
 		p.out.size += by
 	}
 	for a := range p.index.under(t.keys) {
-		if t.matches(a) {
+		if p.matches(t, a) {
 			p.stale.add(a)
 		}
 	}
+}
+
+func (p *peers) matches(t *term, a *address) bool {
+	p.out.spend(t.owner, 1+len(t.peer.Except))
+	return !p.out.full() && a.end().Is(t.peer, t.namespace) == netpol.Yes
 }
 
 // pieces yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.
@@ -193,10 +198,13 @@ func countPieces(peer model.PolicyPeer) (n int) {
 
 // classify gives the stale addresses their classes.
 func (p *peers) classify() {
-	if len(p.stale) == 0 || p.out.full() {
+	if len(p.stale) == 0 {
 		return
 	}
 	for a := range p.stale {
+		if p.out.full() {
+			return
+		}
 		var next *class
 		if a.member != nil || a.blocks > 0 {
 			next = p.classOf(a)
@@ -224,7 +232,7 @@ func (p *peers) classify() {
 func (p *peers) classOf(a *address) *class {
 	var terms []*term
 	for t := range p.termIndex.under(a.keys()) {
-		if t.matches(a) {
+		if p.matches(t, a) {
 			terms = append(terms, t)
 		}
 	}
@@ -241,11 +249,14 @@ func (p *peers) classOf(a *address) *class {
 	if c == nil {
 		c = &class{id: p.out.newID(), text: string(text), terms: terms, server: server}
 		p.classes[c.text] = c
+		subjects := set[*subject]{}
 		for _, t := range terms {
 			t.classes.add(c)
-			for s := range t.subjects {
-				p.grants.add(s, c)
-			}
+			maps.Copy(subjects, t.subjects)
+			p.out.spend(t.owner, memberWork+len(t.subjects))
+		}
+		for s := range subjects {
+			p.grants.add(s, c)
 		}
 	}
 	return c

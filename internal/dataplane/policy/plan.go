@@ -52,6 +52,7 @@ type policy struct {
 	id   uint32
 	keys []string
 	cost int // elements that were made for it
+	work int // that was spent on it
 }
 
 // New returns a Plan without policies and members.
@@ -67,6 +68,7 @@ func New() *Plan {
 // egress and the ingress of a connection may be on different nodes, so a pod first gets only what both its old and its
 // new policies allow.
 func (p *Plan) Update(c Changes) (steps []Step, err error) {
+	p.out.work = 0
 	next := func() {
 		if p.peers.classify(); len(p.out.step) > 0 {
 			steps = append(steps, p.out.take())
@@ -189,6 +191,7 @@ func (p *Plan) HasUnused() bool { return len(p.subjects.unused)+len(p.peers.unus
 
 // Reap removes the unused ids. No packet may still be under way that has seen an element from before the last step.
 func (p *Plan) Reap() ([]Step, error) {
+	p.out.work = 0
 	p.peers.reap()
 	p.subjects.reap()
 	if p.peers.classify(); p.out.full() {

@@ -325,3 +325,32 @@ func TestAPolicyThatRepeatsItselfCannotTakeMinutes(t *testing.T) {
 		t.Error("it is accepted")
 	}
 }
+
+func TestOnlyThePolicyThatSplitsTheAddressesIsBlamed(t *testing.T) {
+	host := func(i int) netip.Prefix {
+		return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}), 32)
+	}
+	all := netip.MustParsePrefix("0.0.0.0/0")
+	for name, peer := range map[string]func(int) model.PolicyPeer{
+		"many addresses":  func(i int) model.PolicyPeer { return model.PolicyPeer{Block: host(i)} },
+		"many exceptions": func(i int) model.PolicyPeer { return model.PolicyPeer{Block: all, Except: []netip.Prefix{host(i)}} },
+	} {
+		c := chain(30)
+		add := func(name string, pods model.Selector, peers ...model.PolicyPeer) *model.NetworkPolicy {
+			p := &model.NetworkPolicy{Namespace: "shop", Name: name, Pods: pods, Ingress: true,
+				IngressRules: []model.PolicyRule{{Peers: peers}}}
+			c.Policies[model.ObjectName{Namespace: "shop", Name: name}] = p
+			return p
+		}
+		var peers []model.PolicyPeer
+		for i := range 10_000 {
+			peers = append(peers, peer(i))
+		}
+		add("anywhere", nil, model.PolicyPeer{Block: all})
+		large, plan := add("large", app(0), peers...), policy.New()
+		_, err := plan.Update(c)
+		if heaviest, _ := plan.Heaviest(3); !errors.Is(err, policy.ErrTooLarge) || len(heaviest) != 1 || heaviest[0] != large {
+			t.Errorf("%s: got %v, and %d policies are the heaviest", name, err, len(heaviest))
+		}
+	}
+}

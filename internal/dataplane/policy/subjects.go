@@ -3,6 +3,7 @@ package policy
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"minato/internal/model"
@@ -97,6 +98,9 @@ func (x *subjects) side(d netpol.Direction, policies []*policy, server *netpol.P
 	for _, p := range policies {
 		rules, _ := d.Rules(*p.NetworkPolicy)
 		for _, r := range rules {
+			if x.out.spend(p, memberWork*len(r.Peers)); x.out.work > maxWork {
+				break
+			}
 			own := &rule{p, r.Ports}
 			if len(r.Peers) == 0 {
 				s.rules[nil] = append(s.rules[nil], own)
@@ -143,11 +147,15 @@ func (x *subjects) create(text string, sides ...*side) *subject {
 	s := &subject{id: x.out.newID(), text: text, sides: sides, grants: map[*class]*list{}}
 	x.all[text] = s
 	x.grants.add(s, nil)
+	classes := set[*class]{}
 	for t := range s.terms {
 		t.subjects.add(s)
-		for c := range t.classes {
-			x.grants.add(s, c)
+		if x.out.spend(t.owner, memberWork+len(t.classes)); !x.out.full() {
+			maps.Copy(classes, t.classes)
 		}
+	}
+	for c := range classes {
+		x.grants.add(s, c)
 	}
 	return s
 }

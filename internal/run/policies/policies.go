@@ -83,19 +83,28 @@ func (e *Enforcer) Close() {
 	e.Applier.Close()
 }
 
-// Attach returns when all nodes know a new sandbox. After an error, its pod must not start.
+// Attach returns when all nodes know a new sandbox. After an error, its pod must not start. If the API has no such pod,
+// the sandbox has no network until it does: the mirror of a static pod comes a moment later, and a trial has none.
 func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.members.attach(s)
-	err := e.sync(ctx)
-	if err == nil && e.unwatch != nil && !e.members.knows(s.ID) {
-		err = fmt.Errorf("the API has no pod %s", s.Pod)
+	const attempts, pause = 20, 100 * time.Millisecond
+	known, err := e.attach(ctx, s)
+	for i := 0; i < attempts && !known && err == nil; i++ {
+		if err = wake.Sleep(ctx, pause); err == nil {
+			known, err = e.attach(ctx, s)
+		}
 	}
 	if err == nil || e.cfg.Mode != netpol.Enforce {
 		return nil
 	}
 	return fmt.Errorf("apply the NetworkPolicies: %w", err)
+}
+
+func (e *Enforcer) attach(ctx context.Context, s model.Sandbox) (known bool, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.members.attach(s)
+	err = e.sync(ctx)
+	return e.unwatch == nil || e.members.knows(s.ID), err
 }
 
 // Detach forgets a sandbox whose link is gone.

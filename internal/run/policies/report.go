@@ -5,6 +5,7 @@ import (
 	"context"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -102,24 +103,25 @@ func (r *reporter) closed() (found []status.Finding) {
 func (e *Enforcer) announce(ctx context.Context) {
 	var announced *netpol.Engine
 	var at *model.Service // it changes if the Service is made anew
-	for {
+	for again := (<-chan time.Time)(nil); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-e.reported:
+		case <-again:
 		}
 		var engine *netpol.Engine
 		if e.policies.Len() > 0 {
 			engine = e.Engine()
 		}
 		now := e.cfg.Source.Current().Service(model.DNSService)
-		if now == nil || reflect.DeepEqual(engine, announced) && (now == at || engine == nil) {
+		if at != nil && reflect.DeepEqual(engine, announced) && (now == at || engine == nil) {
 			continue
 		}
-		if err := e.cfg.AnnounceEngine(ctx, engine); err != nil {
-			e.cfg.Log.Debug("other clients do not learn what becomes of NetworkPolicies", "error", err)
-		} else {
+		if now != nil && e.cfg.AnnounceEngine(ctx, engine) == nil {
 			announced, at = engine, now
+		} else {
+			again = time.After(5 * time.Second)
 		}
 	}
 }

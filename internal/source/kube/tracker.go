@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -65,7 +66,8 @@ func TrackPolicies(notify func()) *Tracker[Policy] {
 // TrackPods is TrackPolicies for pods.
 func TrackPods(notify func()) *Tracker[Labelled] {
 	return newTracker(source.PodKind, notify, func(o source.Object) *Labelled {
-		return &Labelled{string(o.GetUID()), o.GetLabels(), Pod(o.(*corev1.Pod)).Ports}
+		uid := cmp.Or(o.GetAnnotations()[corev1.MirrorPodAnnotationKey], string(o.GetUID())) // as its sandbox has it
+		return &Labelled{uid, o.GetLabels(), Pod(o.(*corev1.Pod)).Ports}
 	})
 }
 

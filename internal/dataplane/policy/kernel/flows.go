@@ -73,7 +73,7 @@ func (n *node) flows(yield func(flow)) error {
 			err := n.conn.Flows(nfnl.FamilyOf(family.DNS), protocol, func(tracked nfnl.Flow) {
 				f := flow{Flow: tracked, node: n, pods: family.Pods, from: tracked.Src.Addr(), to: tracked.ReplySrc,
 					ofNode: slices.Contains(own, tracked.Src.Addr())}
-				if tracked.Dst.Addr() == family.DNS {
+				if tracked.Dst.Addr() == family.DNS && f.to.Addr() == family.DNS {
 					f.to = tracked.Dst
 				}
 				if f.ofNode || f.pods.Contains(f.from) || f.pods.Contains(f.to.Addr()) {

@@ -87,6 +87,7 @@ func (a *Applier) Update(c policy.Changes) error {
 	for name, p := range c.Policies {
 		a.narrowed, mayFit = true, mayFit || len(a.crowded) > 0 && a.policies[name] != nil
 		delete(a.tooLarge, name)
+		delete(a.crowded, name)
 		if p == nil {
 			delete(a.policies, name)
 			continue
@@ -167,11 +168,12 @@ func (a *Applier) repair(cause error) error {
 
 // rebuild plans everything again. While the old and the new tables are both in force, they allow what both allow.
 func (a *Applier) rebuild() error {
+	wereCrowded := a.crowded
 	a.plan, a.settled, a.crowded = nil, false, nil
 	var plan *policy.Plan
 	if len(a.policies) > 0 {
 		var err error
-		if plan, err = a.prepare(); err != nil {
+		if plan, err = a.prepare(wereCrowded); err != nil {
 			return err
 		}
 		awaitPackets() // until every proxy uses its address
@@ -203,13 +205,15 @@ func (a *Applier) rebuild() error {
 // harmless is the number of elements up to which a policy is not the reason why the kernel has no room.
 const harmless = 1000
 
-// prepare closes the heaviest policies until the others fit into the plan and into the kernel.
-func (a *Applier) prepare() (*policy.Plan, error) {
+// prepare closes the heaviest policies until the others fit into the plan and into the kernel. It begins with
+// those that were closed before, so that no working policy takes their place by chance.
+func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan, error) {
 	policies, crowded := maps.Clone(a.policies), map[model.ObjectName]string{}
 	for round := 1; ; round++ {
 		plan := policy.New()
 		_, err := plan.Update(policy.Changes{Policies: policies, Members: a.members})
-		reason := fmt.Sprintf("it is among the largest, and together they need more than %d elements", policy.MaxElements)
+		reason := fmt.Sprintf("it is among the largest, and all together need more than %d elements, or too long to plan",
+			policy.MaxElements)
 		fits := err == nil
 		if fits {
 			err = a.each(func(n *node) error { return n.prepare(plan) })
@@ -223,6 +227,15 @@ func (a *Applier) prepare() (*policy.Plan, error) {
 		if len(heaviest) == 0 ||
 			fits && (most <= harmless || !errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)) {
 			return nil, err
+		}
+		var again []*model.NetworkPolicy
+		for name := range wereCrowded {
+			if p := policies[name]; p != nil && round == 1 {
+				again = append(again, p)
+			}
+		}
+		if len(again) > 0 {
+			heaviest = again
 		}
 		for _, p := range heaviest {
 			name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}

@@ -36,7 +36,7 @@ func (n *node) layouts(table string) (all []layout) {
 	for _, f := range n.Families {
 		all = append(all, layout{Family: f, name: table, audit: n.audit})
 	}
-	if len(all) == 1 && all[0].DNS.Is4() && !n.audit {
+	if len(all) == 1 && all[0].DNS.Is4() && !n.audit && netns.HasIPv6() {
 		all = append(all, layout{Family: Family{DNS: netip.IPv6Unspecified()}, name: table, fence: true})
 	}
 	return all

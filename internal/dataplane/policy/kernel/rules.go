@@ -159,7 +159,8 @@ func (l layout) chains() []chain {
 	judge := func(d netpol.Direction) exprs { return slices.Concat(podLink(d), verdict(nfnl.Jump, string(d))) }
 	first := append([]exprs{known}, l.strays()...)
 	notToDNS := slices.Concat(is(l.load(true, 0), nfnl.NotEqual, l.DNS.AsSlice()), accept)
-	wasToDNS := slices.Concat(is(nfnl.OriginalDestination(l.id(), nfnl.R(0)), nfnl.Equal, l.DNS.AsSlice()), accept)
+	wasToDNS := slices.Concat(is(nfnl.OriginalDestination(l.id(), nfnl.R(0)), nfnl.Equal, l.DNS.AsSlice()),
+		is(l.load(true, 0), nfnl.Equal, l.DNS.AsSlice()), accept)
 	return slices.Concat(l.direction(netpol.Egress), l.direction(netpol.Ingress), l.strayChains(), []chain{
 		l.chain(chainForward, slices.Concat(first, []exprs{judge(netpol.Egress), judge(netpol.Ingress)})...).
 			at("filter", nfnl.Forward, nfnl.PriorityFilter+1),
