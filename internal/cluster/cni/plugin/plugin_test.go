@@ -61,7 +61,7 @@ func TestThePluginAsksTheDaemonAndPrintsItsAnswer(t *testing.T) {
 	}
 	want := Request{
 		Command: "ADD", ContainerID: "id", Netns: "/run/netns/x", IfName: "eth0", Node: "node2", HostNetwork: true,
-		PodNamespace: "ns", PodName: "p", Ports: []Port{{HostPort: 8080, ContainerPort: 80, Protocol: "tcp"}},
+		PodNamespace: "ns", PodName: "p", PodUID: "u", Ports: []Port{{HostPort: 8080, ContainerPort: 80, Protocol: "tcp"}},
 	}
 	if got := <-asked; !reflect.DeepEqual(got, want) {
 		t.Errorf("asked %+v, want %+v", got, want)
