@@ -325,3 +325,18 @@ func TestTheSuggestedPolicyIsolatesNoPodAndOutlastsARollout(t *testing.T) {
 		t.Errorf("got\n%s", got)
 	}
 }
+
+func TestTheLabelThatTheNamespaceOfAStandInLacksIsNamed(t *testing.T) {
+	nginx := netpol.ProxyPods([]*model.Controller{{Class: "nginx"}})[1].Pod(nil)
+	for _, c := range []struct{ label, value, want string }{
+		{"name", "ingress-nginx", "name=ingress-nginx"},
+		{netpol.NameLabel, "ingress-nginx", ""},
+		{netpol.NameLabel, "traefik", ""},
+	} {
+		peer := model.PolicyPeer{Namespaces: &model.Selector{{Key: c.label, Values: []string{c.value}}}}
+		policies := []model.NetworkPolicy{{Ingress: true, IngressRules: []model.PolicyRule{{Peers: []model.PolicyPeer{peer}}}}}
+		if got := netpol.MissingLabels(policies, netpol.Ingress, nginx); got != c.want {
+			t.Errorf("for %s=%s: got %q, want %q", c.label, c.value, got, c.want)
+		}
+	}
+}

@@ -151,8 +151,8 @@ func (a *Applier) each(do func(*node) error) error {
 // awaitPackets returns when the kernel has finished all packets that it was working on: the barrier waits for a grace
 // period of RCU.
 func awaitPackets() {
-	const global = 1                                                                // MEMBARRIER_CMD_GLOBAL
-	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0); errno != 0 { // as with nohz_full
+	const global = 1 // MEMBARRIER_CMD_GLOBAL, which a kernel with nohz_full refuses
+	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0); errno != 0 {
 		time.Sleep(50 * time.Millisecond)
 	}
 }
