@@ -30,7 +30,8 @@ const (
 // load is the share of a policy in the nearer one of the two limits, in elements.
 func (p *policy) load() int { return max(p.cost, p.work/(maxWork/MaxElements)) }
 
-// ErrTooLarge says that a Plan needs more than MaxElements, or too much work. Only its method Heaviest may be used afterwards.
+// ErrTooLarge says that a Plan needs more than MaxElements, or too much work. Only its method Heaviest may be
+// used afterwards.
 var ErrTooLarge = errors.New("the NetworkPolicies need too many elements or comparisons")
 
 // TooLarge says why a policy must not be given to a Plan; empty if it may. It counts the elements for one pod, as if

@@ -49,7 +49,7 @@ func (j journal) begin(ctx context.Context, part part, p plan) (*entry, error) {
 	} else {
 		e = &entry{
 			Direction: j.Direction, FromServed: p.from.serves, ToServed: p.to.serves, Agents: p.agents,
-			AddonDisabled: addons{j.env}.disabled(part.component),
+			AddonDisabled: addons(j).disabled(part.component),
 			Down:          e.Down, // the interrupted move may have left a node without sessions
 		}
 	}
