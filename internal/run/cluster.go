@@ -62,7 +62,7 @@ func (u *up) startCluster() error {
 	if err := u.startServices(writers); err != nil {
 		return err
 	}
-	u.startPolicies()
+	u.policies.start(u.Process)
 	if err := u.startKubelets(); err != nil {
 		return err
 	}

@@ -9,7 +9,9 @@ import (
 	"minato/internal/dataplane/policy/kernel"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
+	"minato/internal/run/lifecycle"
 	"minato/internal/run/policies"
+	"minato/internal/run/progress"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
 	"minato/internal/sys/netns"
@@ -84,19 +86,19 @@ func policyFamilies(pods []netip.Prefix, dns []netip.Addr) (all []kernel.Family)
 	return all
 }
 
-// startPolicies needs the Service layer of every node.
-func (u *up) startPolicies() {
-	u.OnClose(u.policies.Close)
-	close(u.policies.ready)
-	u.Run("network policies", u.policies.Run)
+// start needs the Service layer of every node.
+func (e *enforcer) start(p *lifecycle.Process) {
+	p.OnClose(e.Close)
+	close(e.ready)
+	p.Run("network policies", e.Run)
 }
 
-// awaitPolicies waits until the stored policies are in force, and says so if they are not.
-func (u *up) awaitPolicies() {
-	if err := u.policies.Sync(u.Context()); err != nil {
-		u.Say("  problem: the NetworkPolicies are not in force: %v", err)
+// awaitStored waits until the stored policies are in force, and says so if they are not.
+func (e *enforcer) awaitStored(ctx context.Context, user *progress.Progress) {
+	if err := e.Sync(ctx); err != nil {
+		user.Say("  problem: the NetworkPolicies are not in force: %v", err)
 	}
-	if text := u.policies.Warning(); text != "" {
-		u.Say("  warning: %s", text)
+	if text := e.Warning(); text != "" {
+		user.Say("  warning: %s", text)
 	}
 }

@@ -189,7 +189,7 @@ func (u *up) start() error {
 	if err != nil {
 		return err
 	}
-	u.awaitPolicies()
+	u.policies.awaitStored(u.Context(), u.Progress)
 	for _, f := range u.board.Findings() {
 		if f.Broken {
 			u.Say("  problem: %s", f.Text)

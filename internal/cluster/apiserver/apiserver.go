@@ -55,7 +55,7 @@ type Config struct {
 	Notice func(text string)
 	// Seed may change the store before the API reads it. The key of an object is prefix/GROUP/RESOURCE/NAME.
 	Seed func(ctx context.Context, kv clientv3.KV, prefix string) error
-	// PolicyWarning returns the warning for whoever writes a NetworkPolicy; empty if there is none.
+	// PolicyWarning returns the warning for a client that writes a NetworkPolicy; empty if there is none.
 	PolicyWarning func() string
 }
 

@@ -54,14 +54,13 @@ func (a *address) peerElement() Element {
 
 // term is a peer in the rules of some subjects.
 type term struct {
-	id        uint32
-	text      string
-	peer      model.PolicyPeer
-	namespace string
-	owner     *policy // the first that has needed it
-	keys      []string
-	subjects  set[*subject]
-	classes   set[*class]
+	id       uint32
+	text     string
+	peer     model.PolicyPeer
+	owner    *policy // the first that has needed it
+	keys     []string
+	subjects set[*subject]
+	classes  set[*class]
 }
 
 // class stands for the addresses that match the same terms, and have the same named ports.
@@ -117,8 +116,7 @@ func (p *peers) setMember(addr netip.Addr, m *Member) *address {
 
 // term returns the term for a peer of a policy. Equal peers of different policies share one.
 func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
-	namespace := of.Namespace
-	text := fmt.Sprintf("%s %#v", namespace, peer.Pods)
+	text := fmt.Sprintf("%s %#v", of.Namespace, peer.Pods)
 	if peer.Block.IsValid() {
 		text = fmt.Sprint(peer.Block, peer.Except)
 	} else if peer.Namespaces != nil {
@@ -126,9 +124,10 @@ func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
 	}
 	t := p.terms[text]
 	if t == nil {
-		t = &term{id: p.out.newID(), text: text, peer: peer, namespace: namespace, owner: of,
-			subjects: set[*subject]{}, classes: set[*class]{}}
-		t.keys = selectorKeys(peer, namespace, func(key string) int { return len(p.index[key]) + len(p.termIndex[key]) })
+		t = &term{id: p.out.newID(), text: text, peer: peer, owner: of, subjects: set[*subject]{},
+			classes: set[*class]{}}
+		t.keys = selectorKeys(peer, of.Namespace,
+			func(key string) int { return len(p.index[key]) + len(p.termIndex[key]) })
 		p.terms[text] = t
 		p.termIndex.add(t.keys, t)
 		p.count(t, 1)
@@ -164,7 +163,7 @@ func (p *peers) count(t *term, by int) {
 
 func (p *peers) matches(t *term, a *address) bool {
 	p.out.spend(t.owner, 1+len(t.peer.Except))
-	return !p.out.full() && a.end().Is(t.peer, t.namespace) == netpol.Yes
+	return !p.out.full() && a.end().Is(t.peer, t.owner.Namespace) == netpol.Yes
 }
 
 // pieces yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.

@@ -68,7 +68,7 @@ func Closed(p model.NetworkPolicy) model.NetworkPolicy {
 	return p
 }
 
-// StandIn is the pod for which policies take a server of minato itself. It is a peer, but no policy applies to it.
+// StandIn describes minato's DNS or proxy as a pod. Rules can select it as a peer, but no policy isolates it.
 type StandIn struct {
 	Namespace string            `json:"namespace"`
 	Labels    map[string]string `json:"labels"`

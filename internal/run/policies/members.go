@@ -34,8 +34,15 @@ type members struct {
 
 func newMembers(nodes []kernel.Node) *members {
 	m := &members{byID: map[string]*sandbox{}, byPod: map[model.ObjectName][]*sandbox{},
-		byAddr: map[netip.Addr]*sandbox{}, stale: map[netip.Addr]bool{}}
-	m.dns, m.proxies = standIns(nodes)
+		byAddr: map[netip.Addr]*sandbox{}, stale: map[netip.Addr]bool{}, proxies: map[netip.Addr]string{}}
+	for _, f := range nodes[0].Families {
+		m.dns = append(m.dns, f.DNS)
+	}
+	for _, n := range nodes {
+		for _, f := range n.Families {
+			m.proxies[netpol.ProxyAddr(f.Pods)] = n.Name
+		}
+	}
 	return m
 }
 

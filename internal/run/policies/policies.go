@@ -12,7 +12,6 @@ package policies
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"sync"
 	"time"
 
@@ -228,17 +227,4 @@ func (e *Enforcer) tend(ctx context.Context) {
 		}
 		_ = wake.Sleep(ctx, min(4*time.Since(began), time.Second)) // many changes must not keep a CPU busy
 	}
-}
-
-// standIns returns the addresses of the cluster's DNS and of the proxies.
-func standIns(nodes []kernel.Node) (dns []netip.Addr, proxies map[netip.Addr]string) {
-	proxies = map[netip.Addr]string{}
-	for i, n := range nodes {
-		for _, f := range n.Families {
-			if proxies[netpol.ProxyAddr(f.Pods)] = n.Name; i == 0 {
-				dns = append(dns, f.DNS)
-			}
-		}
-	}
-	return dns, proxies
 }

@@ -100,6 +100,11 @@ func Bitwise(src, dst Reg, mask, xor []byte) Expr {
 		u32(unix.NFTA_BITWISE_LEN, len(mask)), data(unix.NFTA_BITWISE_MASK, mask), data(unix.NFTA_BITWISE_XOR, xor))
 }
 
+// HasBits ends the rule unless the word that load puts into R(0) has one of the bits, or with Equal none of them.
+func HasBits(load Expr, bits uint32, op CmpOp) []Expr {
+	return []Expr{load, Bitwise(R(0), R(0), Number(bits), Number(0)), Cmp(op, R(0), Number(0))}
+}
+
 // Immediate loads a constant.
 func Immediate(dst Reg, value []byte) Expr {
 	return expr("immediate", u32(unix.NFTA_IMMEDIATE_DREG, dst), data(unix.NFTA_IMMEDIATE_DATA, value))

@@ -19,12 +19,6 @@ func setMark(to uint32) []nfnl.Expr {
 		nfnl.SetMeta(nfnl.MetaMark, nfnl.R(0)))
 }
 
-// hasBits matches a packet if a word has one of the bits, or with Equal if it has none of them.
-func hasBits(load nfnl.Expr, bits uint32, op nfnl.CmpOp) []nfnl.Expr {
-	return seq(load, nfnl.Bitwise(nfnl.R(0), nfnl.R(0), nfnl.Number(bits), nfnl.Number(0)),
-		nfnl.Cmp(op, nfnl.R(0), nfnl.Number(0)))
-}
-
 func goTo(chain string) []nfnl.Expr {
 	return seq(nfnl.Decide(nfnl.Verdict{Code: nfnl.Goto, Chain: chain}))
 }
@@ -52,10 +46,10 @@ func (r Table) postrouting() []nfnl.Rule {
 	}
 	return []nfnl.Rule{
 		r.rule(chainPostrouting, "not translated",
-			hasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal),
+			nfnl.HasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal),
 			seq(nfnl.Decide(nfnl.Verdict{Code: nfnl.Return}))),
 		r.rule(chainPostrouting, "masquerade",
-			hasBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual),
+			nfnl.HasBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual),
 			setMark(0), decide(nfnl.Goto, chainSource)),
 		r.rule(chainPostrouting, "to itself", pair, decide(nfnl.Goto, chainSource)),
 		r.rule(chainSource, "pod link of minato up", nfnl.LongName(nfnl.MetaOIFName, model.PodLinkPrefix),

@@ -176,7 +176,7 @@ const commentInvalid = "not in order"
 // (kubernetes/kubernetes#74839). Only packets of pods and of this node's endpoints are dropped: of other machines'
 // connections, this node may see only one direction.
 func invalid() []nfnl.Expr {
-	return append(hasBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateInvalid, nfnl.NotEqual),
+	return append(nfnl.HasBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateInvalid, nfnl.NotEqual),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{byte(model.TCP)}))
 }
 

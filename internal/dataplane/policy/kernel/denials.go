@@ -19,7 +19,7 @@ func (a *Applier) tables() map[*node][]layout {
 	all := map[*node][]layout{}
 	for _, n := range a.nodes {
 		if a.plan != nil {
-			all[n] = n.layouts(n.table)[:len(n.Families)] // without the fence
+			all[n] = n.layouts()[:len(n.Families)] // without the fence
 		}
 	}
 	return all

@@ -26,6 +26,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/sys/guard"
+	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 )
 
@@ -66,7 +67,8 @@ func Open(cfg Config) (*Applier, error) {
 		if n.Commit == nil {
 			n.Commit = conn.Commit
 		}
-		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit})
+		fenced := len(n.Families) == 1 && n.Families[0].DNS.Is4() && !cfg.Audit && netns.HasIPv6()
+		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit, fenced: fenced})
 	}
 	return a, nil
 }

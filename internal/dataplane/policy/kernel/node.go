@@ -28,16 +28,18 @@ type node struct {
 	Node
 	conn       *nfnl.Conn
 	audit      bool
+	fenced     bool   // see layout.fence
 	table      string // the one in use; empty if there is none
 	generation uint32 // of the ruleset at the last check
 }
 
-func (n *node) layouts(table string) (all []layout) {
+// layouts describes the table in use, for each IP family.
+func (n *node) layouts() (all []layout) {
 	for _, f := range n.Families {
-		all = append(all, layout{Family: f, name: table, audit: n.audit})
+		all = append(all, layout{Family: f, name: n.table, audit: n.audit})
 	}
-	if len(all) == 1 && all[0].DNS.Is4() && !n.audit && netns.HasIPv6() {
-		all = append(all, layout{Family: Family{DNS: netip.IPv6Unspecified()}, name: table, fence: true})
+	if n.fenced {
+		all = append(all, layout{Family: Family{DNS: netip.IPv6Unspecified()}, name: n.table, fence: true})
 	}
 	return all
 }
@@ -54,7 +56,7 @@ func (n *node) prepare(plan *policy.Plan) error {
 		}
 	}
 	b := nfnl.NewBatch()
-	for _, l := range n.layouts(n.table) {
+	for _, l := range n.layouts() {
 		table := nfnl.Table{Family: l.id(), Name: l.name, Comment: "minato NetworkPolicies"}
 		b.AddTable(nfnl.Table{Family: l.id(), Name: l.name}) // so that it can be deleted
 		b.DeleteTable(l.id(), l.name)
@@ -81,7 +83,7 @@ func (n *node) prepare(plan *policy.Plan) error {
 // activate puts the prepared table into force.
 func (n *node) activate() error {
 	b := nfnl.NewBatch()
-	for _, l := range n.layouts(n.table) {
+	for _, l := range n.layouts() {
 		for _, c := range l.chains() {
 			if c.isGate() {
 				c.add(b)
@@ -132,7 +134,7 @@ func (n *node) delete(others []nfnl.Table) error {
 
 func (n *node) apply(step policy.Step) error {
 	b := nfnl.NewBatch()
-	for _, l := range n.layouts(n.table) {
+	for _, l := range n.layouts() {
 		for _, op := range step {
 			for set, e := range l.encode(op.Element) {
 				if op.Delete {
@@ -185,7 +187,7 @@ func (n *node) checkRules() error {
 	if err != nil || generation == n.generation {
 		return err
 	}
-	for _, l := range n.layouts(n.table) {
+	for _, l := range n.layouts() {
 		rules, err := n.conn.Rules(l.id(), l.name, "")
 		if err != nil {
 			return err
@@ -212,7 +214,7 @@ func (n *node) compare(plan *policy.Plan) error {
 	if err := n.checkRules(); err != nil {
 		return err
 	}
-	for _, l := range n.layouts(n.table) {
+	for _, l := range n.layouts() {
 		planned := l.elements(plan.Elements())
 		for _, s := range l.sets() {
 			if s.Flags&nfnl.Dynamic != 0 {

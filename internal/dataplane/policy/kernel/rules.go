@@ -131,7 +131,7 @@ func masked(load nfnl.Expr, mask []byte, op nfnl.CmpOp, value []byte) exprs {
 }
 
 func inState(bits uint32) exprs {
-	return masked(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.Number(bits), nfnl.NotEqual, nfnl.Number(0))
+	return nfnl.HasBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), bits, nfnl.NotEqual)
 }
 
 func hasProtocol(p uint8) exprs {
