@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"minato/internal/dns"
 	"minato/internal/model"
 	"minato/internal/source/manifest/repository"
 	"minato/internal/text/plural"
@@ -59,11 +58,12 @@ func (e *Elsewhere) beside(has func(*Set) bool) string {
 	return ""
 }
 
-// named answers for a maker whose release is part of one of the words, or whose values have one of them.
+// named answers for a maker whose release is part of one of the words, or whose values have one of them. Charts keep
+// the name of a release in one piece.
 func (e *Elsewhere) named(namespace string, words ...string) string {
 	return e.maker(namespace, func(m repository.Maker) bool {
 		return slices.ContainsFunc(words, func(word string) bool {
-			return m.Release != "" && dns.Extends(word, m.Release) ||
+			return m.Release != "" && strings.Contains("-"+word+"-", "-"+m.Release+"-") ||
 				len(word) > 2 && bytes.Contains(m.Values, []byte(":"+strconv.Quote(word)))
 		})
 	})
