@@ -23,6 +23,7 @@ type Explanation struct {
 	Outcome  string      // in one sentence
 	Others   []string
 	Advice   []string
+	Unserved []ingress.Neglect // the Ingresses of a host without rules; Advice has them too
 }
 
 // Explain follows a request with the same functions as the proxy. path is escaped, as clients send it.
@@ -52,7 +53,10 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 				e.Outcome = outcome
 			}
 		}
-		e.Advice = ingress.Unserved(p.snapshot, host)
+		e.Unserved = ingress.Unserved(p.snapshot, host)
+		for _, n := range e.Unserved {
+			e.Advice = append(e.Advice, n.Cause+"; "+n.Cure)
+		}
 		return e
 	}
 	e.Host = h.Name

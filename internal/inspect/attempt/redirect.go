@@ -129,6 +129,10 @@ func loopCause(r explain.Result, seen Seen, to *url.URL, chain []string) explain
 	from, h, short := r.Asked.URL, r.Asked.Hop, explain.Short(to.String())
 	page := from.Hostname() == to.Hostname() && from.Path == to.Path
 	secure := func(c *http.Cookie) bool { return c.Secure }
+	toHTTPS, forcedBy := page && explain.UsesTLS(from) && explain.UsesTLS(to), ""
+	if toHTTPS && r.HTTP == nil && r.Asked.ForcesTLS != nil {
+		forcedBy = r.Asked.ForcesTLS()
+	}
 	switch {
 	case page && r.Asked.SignInLoop.Cause != "":
 		return r.Asked.SignInLoop
@@ -138,18 +142,17 @@ func loopCause(r explain.Result, seen Seen, to *url.URL, chain []string) explain
 	case !explain.UsesTLS(to) && slices.ContainsFunc(parseCookies(seen.Cookies), secure):
 		return explain.Diagnosis{Cause: "the backend sets a cookie with the attribute Secure, which clients do not send " +
 			"back over plain HTTP", Cure: "serve the host over HTTPS, or turn off secure cookies in the program"}
-	case r.HTTP != nil && page && from.RawQuery == to.RawQuery && explain.UsesTLS(from) && explain.UsesTLS(to) &&
-		h.By != explain.ByPassthrough && h.Sends != explain.TLS && strings.HasPrefix(seen.Location, "https:"):
+	case r.HTTP != nil && toHTTPS && from.RawQuery == to.RawQuery && h.By != explain.ByPassthrough &&
+		h.Sends != explain.TLS && strings.HasPrefix(seen.Location, "https:"):
 		cure := "turn off the program's own redirect to HTTPS, or let it trust X-Forwarded-Proto"
 		if h.Sends != "" {
 			cure += "; if it has a port for TLS, use that and " + h.SwitchTo(explain.TLS)
 		}
 		return explain.Diagnosis{Cause: "the backend redirects to HTTPS again and again, because " + r.Proxy() +
 			" terminates TLS and sends it plain HTTP", Cure: cure}
-	case r.HTTP == nil && page && explain.UsesTLS(from) && explain.UsesTLS(to) && r.Asked.ForcesTLS != nil &&
-		r.Asked.ForcesTLS() != "":
+	case forcedBy != "":
 		return explain.Diagnosis{Cause: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
-			"so %s redirects to HTTPS again and again", seen.Addr, r.Asked.ForcesTLS()),
+			"so %s redirects to HTTPS again and again", seen.Addr, forcedBy),
 			Cure: "turn off ssl-redirect and force-ssl-redirect there, or let the load balancer send X-Forwarded-Proto " +
 				"and the proxy trust it"}
 	case r.HTTP != nil && r.HTTP.Rewritten != "":

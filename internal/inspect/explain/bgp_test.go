@@ -2,7 +2,6 @@ package explain_test
 
 import (
 	"net/netip"
-	"os"
 	"strings"
 	"testing"
 
@@ -31,10 +30,6 @@ func sessionsOf(text string) (all []explain.Session) {
 }
 
 func TestTheRouteOfThisMachineLeadsToAnEntryNode(t *testing.T) {
-	common, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
 	script, err := txtar.ParseFile("testdata/bgp.txtar")
 	if err != nil {
 		t.Fatal(err)

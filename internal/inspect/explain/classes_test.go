@@ -2,7 +2,6 @@ package explain_test
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
@@ -12,10 +11,7 @@ import (
 )
 
 func TestARequestIsFollowedAtTheAddressOfItsClass(t *testing.T) {
-	data, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := common
 	for _, i := range [][3]string{{"site", "nginx", "site"}, {"inside", "inner", "site"}, {"wiki", "inner", "wiki"}} {
 		data = fmt.Appendf(data, `---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s}, spec: {ingressClassName: %s, rules: [{host: %s.example.com,

@@ -2,6 +2,7 @@ package explain_test
 
 import (
 	"bytes"
+	_ "embed"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -30,6 +31,9 @@ import (
 	"minato/internal/text/layout"
 	"minato/internal/text/scripttest"
 )
+
+//go:embed testdata/world.yaml
+var common []byte
 
 var update = flag.Bool("update", false, "write what comes out into the scripts")
 
@@ -218,10 +222,6 @@ func labelsOf(selector string) labels.Set {
 // explain" holds the output of that command and its exit code. The objects come from testdata/world.yaml and from
 // world.yaml in the script. --cause at the end of a command leaves only the verdict, the cause and the cure.
 func TestScripts(t *testing.T) {
-	common, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
 	scripttest.Scripts{Folder: "testdata", Least: 20, Update: *update}.Run(t, func(t *testing.T) scripttest.Section {
 		objects, silent, sessions := common, []string(nil), []explain.Session(nil)
 		return func(name string, text []byte) (string, bool) {
@@ -295,11 +295,7 @@ func line(label, text string) string {
 }
 
 func TestResultAsJSON(t *testing.T) {
-	objects, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, err := trace.Explain(world(t, objects), explain.Query{To: "web:80", From: "pod/default/client"})
+	r, err := trace.Explain(world(t, common), explain.Query{To: "web:80", From: "pod/default/client"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -323,11 +319,7 @@ func TestResultAsJSON(t *testing.T) {
 }
 
 func TestAMachineBetweenClientAndNodesKeepsOthersOut(t *testing.T) {
-	data, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w := world(t, data)
+	w := world(t, common)
 	host, stranger := netip.MustParseAddr("172.30.0.1"), netip.MustParseAddr("192.0.2.7")
 	w.LAN = []netip.Addr{host}
 	w.Outside = machine{alone: host}

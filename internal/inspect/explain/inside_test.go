@@ -2,7 +2,6 @@ package explain_test
 
 import (
 	"net/netip"
-	"os"
 	"testing"
 
 	"minato/internal/inspect/explain"
@@ -51,10 +50,6 @@ const insideAndOutside = `---
     {path: /away, pathType: Prefix, backend: {service: {name: away, port: {number: 80}}}}]}}]}}`
 
 func TestOnlyPodsAndProxiesAreInside(t *testing.T) {
-	common, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
 	w := world(t, append(common, insideAndOutside...))
 	for to, want := range map[string]bool{
 		"http://app/": true, "10.244.1.77:81": true, "http://site.test/app": true, "172.30.0.11:443": true,

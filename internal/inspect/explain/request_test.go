@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -32,10 +31,6 @@ func secret(t *testing.T, name, host string, year int) string {
 }
 
 func TestTheCertificateOfAnIngress(t *testing.T) {
-	common, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
 	objects := string(common) + secret(t, "good", "*.example.com", 2031) + secret(t, "old", "shop.example.com", 2029) +
 		secret(t, "other", "example.com", 2031)
 	for _, c := range []struct{ tls, service, cause string }{

@@ -3,7 +3,6 @@ package explain_test
 import (
 	"fmt"
 	"net/netip"
-	"os"
 	"strings"
 	"testing"
 
@@ -25,10 +24,6 @@ func (n oneSocket) Sockets(*model.Pod) ([]model.Socket, error) {
 }
 
 func TestTheCauseAndTheCureFitThePodsAndServicesNearby(t *testing.T) {
-	common, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
 	w := world(t, append(common, `
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: manager}, status: {podIP: 172.30.0.11, phase: Running},
@@ -76,10 +71,6 @@ func (n onePodListens) Sockets(p *model.Pod) ([]model.Socket, error) {
 }
 
 func TestTheSelectorIsBlamedOnlyForPodsOfAnotherWorkload(t *testing.T) {
-	common, err := os.ReadFile("testdata/world.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
 	const objects = `
 ---
 {apiVersion: v1, kind: Service, metadata: {name: pair},

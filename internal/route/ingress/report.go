@@ -42,24 +42,26 @@ func (c *Compiled) Refused(h *table.Host) (reasons []string) {
 	return reasons
 }
 
-// Unserved returns advice for the Ingresses that name a host but have no rules: canaries, and Ingresses of other
-// classes.
-func Unserved(s *model.Snapshot, host string) (advice []string) {
-	const setClass = "set spec.ingressClassName to a class of minato, which `kubectl get ingressclasses` lists"
+// Neglect says why an Ingress that names a host has no rules, and what would give it some.
+type Neglect struct{ Cause, Cure string }
+
+// Unserved finds the Ingresses that name a host but have no rules: canaries, and Ingresses of other classes.
+func Unserved(s *model.Snapshot, host string) (all []Neglect) {
 	named := func(r model.IngressRule) bool { return r.Host == host }
 	for i := range s.Ingresses() {
 		if i.Served && i.Canary == nil || !slices.ContainsFunc(i.Rules, named) {
 			continue
 		}
-		why := fmt.Sprintf("minato does not serve its class %q; %s", i.Class, setClass)
+		why := fmt.Sprintf("minato does not serve its class %q", i.Class)
+		cure := "set spec.ingressClassName to a class of minato, which `kubectl get ingressclasses` lists"
 		if i.Served {
-			why = "it is a canary; create a main Ingress, without annotation canary"
+			why, cure = "it is a canary", "create a main Ingress, without annotation canary"
 		} else if i.Class == "" {
-			why = "it has no class, and no IngressClass of minato is the default; " + setClass
+			why = "it has no class, and no IngressClass of minato is the default"
 		}
-		advice = append(advice, fmt.Sprintf("Ingress %s has this host, but %s", i.Name, why))
+		all = append(all, Neglect{fmt.Sprintf("Ingress %s has this host, but %s", i.Name, why), cure})
 	}
-	return advice
+	return all
 }
 
 // report has what the compiler has found out about one host.

@@ -236,16 +236,16 @@ func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) string {
 	case s.State.Terminated != nil:
 		return fmt.Sprintf("has ended with exit code %d", s.State.Terminated.ExitCode)
 	}
-	switch c, probe := unpassed(o, s); {
-	case probe == nil:
+	c, probe := unpassed(o, s)
+	if probe == nil {
 		return "is not ready"
-	case probe == c.StartupProbe:
-		_, text := probed(c, probe)
-		return "has not passed its startup probe (" + text + ")"
-	default:
-		_, text := probed(c, probe)
-		return "does not pass its readiness probe (" + text + ")"
 	}
+	what := "does not pass its readiness"
+	if probe == c.StartupProbe {
+		what = "has not passed its startup"
+	}
+	_, text := probed(c, probe)
+	return what + " probe (" + text + ")"
 }
 
 // unpassed returns the probe that keeps a running container from being ready, or nil.

@@ -14,15 +14,18 @@ import (
 
 // Program is what is known about the program at a port of a pod.
 type Program struct {
-	Absent     string // why the pod refuses; only its sockets can show that
-	doubt      string // why it may refuse
-	Seen       bool   // a program listens there, as the sockets or a probe of the kubelet show
-	ports      []uint16
-	Undeclared bool // the doubt comes only from the ports that the pod declares
-	Unprobed   bool // the doubt comes only from the port of the pod's probes
-	Faint      bool // too weak a doubt for a finding: that may be a port only for health checks
-	Local      bool // the program listens at the loopback only
+	Absent     string   // why the pod refuses; only its sockets can show that
+	doubt      string   // why it may refuse
+	Seen       bool     // a program listens there, as the sockets or a probe of the kubelet show
+	ports      []uint16 // at which it listens instead, or may
+	Undeclared bool     // the doubt comes only from the ports that the pod declares
+	Unprobed   bool     // the doubt comes only from the port of the pod's probes
+	Faint      bool     // too weak a doubt for a finding: that may be a port only for health checks
+	Local      bool     // the program listens at the loopback only
 }
+
+// otherPorts returns the ports that the program has instead, sorted and each once.
+func (p Program) otherPorts() []uint16 { return slices.Compact(slices.Sorted(slices.Values(p.ports))) }
 
 // stockPorts are the ports of some official images.
 var stockPorts = map[string]uint16{"nginx": 80, "httpd": 80, "caddy": 80, "wordpress": 80, "tomcat": 8080,
@@ -154,7 +157,7 @@ func (l *Listening) Add(w *Cluster, p model.Pod, at netip.AddrPort) Program {
 // servedAlready names the port of a Service that leads to the only port of a pod, if the failing one seems to be meant
 // for a further port: it does not translate its number, and the other has another number.
 func (l *Listening) servedAlready(w *Cluster, p *model.Pod) string {
-	ports, own := slices.Compact(slices.Sorted(slices.Values(l.First.ports))), portsTo(l.Service, l.Port)
+	ports, own := l.First.otherPorts(), portsTo(l.Service, l.Port)
 	if w.Brief || len(ports) != 1 || ports[0] == l.Port || len(own) == 0 || own[0].Port != l.Port {
 		return ""
 	}
@@ -193,7 +196,7 @@ const listenEverywhere = "let the program listen at all addresses (0.0.0.0 or ::
 
 // Advice says what to change in the Service or the pods.
 func (l *Listening) Advice() string {
-	ports := slices.Compact(slices.Sorted(slices.Values(l.First.ports)))
+	ports := l.First.otherPorts()
 	port := "the port at which the program listens"
 	if len(ports) == 1 && ports[0] != l.Port {
 		port = fmt.Sprint(ports[0])

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"slices"
 
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
@@ -49,7 +48,7 @@ func (c *Cluster) probeMistake(p *model.Pod) explain.Diagnosis {
 	}
 	program := c.ProgramAt(p, netip.AddrPortFrom(p.Addr, p.Unpassed.Port), model.TCP)
 	d := explain.Diagnosis{Cause: program.Absent}
-	switch ports := slices.Compact(slices.Sorted(slices.Values(program.ports))); {
+	switch ports := program.otherPorts(); {
 	case program.Local:
 		d.Cure = listenEverywhere
 	case len(ports) == 1:

@@ -189,8 +189,8 @@ func (l mistake) podName(name string) bool {
 
 // nameOfPod says which name a pod has, if it is not the one below the Service that was asked for.
 func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
-	field := "the subdomain of the pod"
-	if strings.HasPrefix(p.Owner, "StatefulSet ") {
+	field, stateful := "the subdomain of the pod", strings.HasPrefix(p.Owner, "StatefulSet ")
+	if stateful {
 		field = "serviceName of " + p.Owner
 	}
 	s := l.Snapshot.Service(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain})
@@ -203,7 +203,7 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 	case p.Hostname == "" || p.Subdomain == "":
 		l.r.NoName("pod %s has no name below Service %s, because it lacks a hostname or a subdomain", p.Name,
 			below[0])
-		if strings.HasPrefix(p.Owner, "StatefulSet ") {
+		if stateful {
 			l.r.Advise("create %s again, with `serviceName: %s`", p.Owner, below[0])
 		}
 		l.r.Advise("use a StatefulSet with `serviceName: %s`, or set hostname and `subdomain: %[1]s` in the pod", below[0])

@@ -106,11 +106,11 @@ func (t proxy) followRequest() {
 		r.Blame(explain.Diagnosis{Cause: explain.Split(cmp.Or(e.Advice...)).Cause,
 			Cure: cmp.Or(cmp.Or(meant...), fmt.Sprintf("create Service %s, or name another one in %s", name, e.Rule.Source))})
 	case verdict == explain.Delivered:
+	case len(e.Unserved) > 0:
+		r.Blame(explain.Diagnosis(e.Unserved[0]))
 	case len(e.Advice) > 0: // the plan's advice names the cause
 		d := explain.Diagnosis{Cause: e.Advice[0], Cure: "correct the Ingress; `minato explain --all` lists its faults"}
-		if split := explain.Split(d.Cause); e.Rule == nil && split.Cure != "" {
-			d = split
-		} else if e.Pool != nil && e.Pool.Problem.Is(model.BackendPortMissing) {
+		if e.Pool != nil && e.Pool.Problem.Is(model.BackendPortMissing) {
 			d.Cure = fmt.Sprintf("in %s, name a port of the Service: %s", e.Rule.Source, explain.PortList(service))
 		} else if e.Rule != nil && e.Rule.Closed() && t.annotationsClose(e.Rule) {
 			d = explain.Split(d.Cause)
