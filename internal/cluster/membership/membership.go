@@ -71,8 +71,8 @@ type Drain struct {
 // Drain cordons a node and evicts its pods, except those of DaemonSets and static ones. If data would be lost, it
 // changes nothing.
 func (a API) Drain(ctx context.Context, d Drain) error {
-	h := &drain.Helper{Ctx: ctx, Client: a.Client, Force: d.Force, DeleteEmptyDirData: d.Force, IgnoreAllDaemonSets: true,
-		GracePeriodSeconds: -1, Timeout: d.Timeout, EvictErrorRetryDelay: time.Second, Out: d.Out, ErrOut: d.Out}
+	h := &drain.Helper{Ctx: ctx, Client: a.Client, IgnoreAllDaemonSets: true, GracePeriodSeconds: -1,
+		Timeout: d.Timeout, EvictErrorRetryDelay: time.Second, Out: d.Out, ErrOut: d.Out}
 	node, err := a.Client.CoreV1().Nodes().Get(ctx, d.Node, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) { // the user has deleted the Node first
 		node, err = &v1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: d.Node}},
@@ -105,32 +105,53 @@ func (a API) Drain(ctx context.Context, d Drain) error {
 	return nil
 }
 
-// podsToEvict fails if a pod needs Drain.Force.
+// podsToEvict fails if a pod needs Drain.Force. It asks the library with each permission taken away, because its own
+// messages name flags of kubectl.
 func (a API) podsToEvict(h *drain.Helper, d Drain) ([]v1.Pod, error) {
-	list, refusals := h.GetPodsForDeletion(d.Node)
-	if list == nil {
-		return nil, fmt.Errorf("list the pods: %w", errors.Join(refusals...))
+	evictable := func(bare, emptyDir bool) ([]v1.Pod, error) {
+		with := *h
+		with.Force, with.DeleteEmptyDirData = bare, emptyDir
+		list, errs := with.GetPodsForDeletion(d.Node)
+		if list == nil || bare && emptyDir && len(errs) > 0 {
+			return nil, fmt.Errorf("list the pods: %w", errors.Join(errs...))
+		}
+		return list.Pods(), nil
 	}
-	var lost []string
-	flags := strings.NewReplacer("cannot delete ", "", " (use --force to override)", "",
-		"local storage (use --delete-emptydir-data to override)", "emptyDir volumes")
-	for _, err := range refusals {
-		lost = append(lost, flags.Replace(err.Error()))
+	pods, err := evictable(true, true)
+	if err != nil || d.Force {
+		return pods, err
 	}
-	all, err := a.podsOf(h.Ctx, d.Node)
-	if err != nil {
+	controlled, err1 := evictable(false, true)
+	stateless, err2 := evictable(true, false)
+	all, err3 := a.podsOf(h.Ctx, d.Node)
+	if err := cmp.Or(err1, err2, err3); err != nil {
 		return nil, err
 	}
+	var lost []string
+	var checked []v1.Pod // without those that have ended between the lists
 	for _, p := range all {
-		if _, static := p.Annotations[v1.MirrorPodAnnotationKey]; static && !d.Force {
-			lost = append(lost, "the manifest of the static pod "+p.Namespace+"/"+p.Name)
+		has := func(list []v1.Pod) bool {
+			return slices.ContainsFunc(list, func(other v1.Pod) bool { return other.UID == p.UID })
+		}
+		name := p.Namespace + "/" + p.Name
+		if _, static := p.Annotations[v1.MirrorPodAnnotationKey]; static {
+			lost = append(lost, "the manifest of the static pod "+name)
+		}
+		if !has(pods) {
+			continue
+		}
+		if checked = append(checked, p); !has(controlled) {
+			lost = append(lost, "a pod with no controller: "+name)
+		}
+		if !has(stateless) {
+			lost = append(lost, "a pod with emptyDir volumes: "+name)
 		}
 	}
 	if slices.Sort(lost); len(lost) > 0 {
 		return nil, fmt.Errorf("node %s has pods or data that would be lost; to delete them, add --force:\n  %s", d.Node,
 			strings.Join(lost, "\n  "))
 	}
-	return list.Pods(), nil
+	return checked, nil
 }
 
 // checkVolumes fails if a persistent volume can be used on the node, and on none of those that stay.
