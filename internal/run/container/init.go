@@ -25,10 +25,13 @@ import (
 // imageVariable is set in minato's own image.
 const imageVariable = "MINATO_IMAGE"
 
+// InImage reports whether this program runs in minato's own image.
+func InImage() bool { return os.Getenv(imageVariable) != "" }
+
 // IsFirst reports whether the container ends with this process. In minato's image, that also holds below the small init
 // of `docker run --init`, but not below a shell.
 func IsFirst() bool {
-	if os.Getppid() != 1 || os.Getenv(imageVariable) == "" {
+	if os.Getppid() != 1 || !InImage() {
 		return os.Getpid() == 1
 	}
 	parent, _ := os.ReadFile("/proc/1/comm")
@@ -46,6 +49,11 @@ func Init(ctx context.Context, inst instance.Instance, args []string) (code int,
 	if err := imitateBoot(inst); err != nil {
 		return 0, err
 	}
+	release, err := inst.Reserve()
+	if err != nil {
+		return 0, err
+	}
+	defer release()
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return 0, fmt.Errorf("adopt orphans: %w", err)
 	}

@@ -17,15 +17,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
-	"strings"
 	"time"
 
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/route"
 	"minato/internal/sys/atomicfile"
-	"minato/internal/sys/lockfile"
 )
 
 // DefaultName is the name of the instance if the user gives none.
@@ -171,66 +168,19 @@ func (i Instance) Remove() error {
 		}
 		return fmt.Errorf("%s is not marked as minato's; remove it yourself if nobody needs it", i.StateDir)
 	}
-	if err := os.RemoveAll(i.StateDir); err != nil {
+	entries, err := os.ReadDir(i.StateDir)
+	for _, e := range entries {
+		if e.Name() != marker { // it goes last, so that a removal can be repeated, and the folder stays locked
+			err = errors.Join(err, os.RemoveAll(i.inState(e.Name())))
+		}
+	}
+	if err == nil {
+		err = os.RemoveAll(i.StateDir)
+	}
+	if err != nil {
 		return fmt.Errorf("remove the state: %w", err)
 	}
 	return nil
-}
-
-// ErrRunning means that another process has locked the instance.
-var ErrRunning = errors.New("already running")
-
-// Holder returns the process that holds the lock, or held it last.
-func (i Instance) Holder() (pid int, err error) {
-	b, err := os.ReadFile(i.inRun(lockFile))
-	if err != nil {
-		return 0, fmt.Errorf("read the lock: %w", err)
-	}
-	if pid, err = strconv.Atoi(strings.TrimSpace(string(b))); err != nil {
-		return 0, fmt.Errorf("read the lock: %w", err)
-	}
-	return pid, nil
-}
-
-// Lock locks the instance until the returned function is called or the process ends. It fails with ErrRunning if
-// another process holds the lock.
-func (i Instance) Lock() (unlock func(), err error) {
-	f, err := lockfile.Lock(i.inRun(lockFile))
-	if errors.Is(err, lockfile.ErrLocked) {
-		return nil, fmt.Errorf("instance %s: %w", i.Name, ErrRunning)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if err = f.Truncate(0); err == nil {
-		_, err = f.WriteString(strconv.Itoa(os.Getpid()))
-	}
-	if err != nil {
-		f.Close()
-		return nil, fmt.Errorf("write the lock: %w", err)
-	}
-	state, err := i.lockState()
-	if err != nil {
-		f.Close()
-		return nil, err
-	}
-	return func() { state.Close(); f.Close() }, nil
-}
-
-// lockState keeps two containers from using one state folder, since each has a run folder of its own. The result is nil
-// if there is no folder yet.
-func (i Instance) lockState() (*os.File, error) {
-	const attempts, pause = 50, 20 * time.Millisecond // the last holder's child has its locks until it runs its program
-	for range attempts {
-		f, err := lockfile.LockExisting(i.inState(marker)) // unlike the folder, no other user can open it
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil, nil
-		} else if !errors.Is(err, lockfile.ErrLocked) {
-			return f, err
-		}
-		time.Sleep(pause)
-	}
-	return nil, fmt.Errorf("another container or instance uses %s; stop it first", i.StateDir)
 }
 
 // Node is the configuration of one node.

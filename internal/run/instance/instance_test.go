@@ -268,6 +268,29 @@ func TestTheLockIsForOne(t *testing.T) {
 	unlock()
 }
 
+func TestOneContainerAtATimeHasAStateFolder(t *testing.T) {
+	a := Instance{Name: "t", StateDir: filepath.Join(t.TempDir(), "volume/t"), RunDir: t.TempDir()}
+	b := a
+	b.RunDir = t.TempDir()
+	for name, take := range map[string]func(Instance) (func(), error){"Lock": Instance.Lock, "Reserve": Instance.Reserve} {
+		if err := errors.Join(a.MakeDirs(), b.MakeDirs()); err != nil {
+			t.Fatal(err)
+		}
+		release, err := take(a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := take(b); err == nil || !strings.Contains(err.Error(), "another container") {
+			t.Errorf("%s twice: %v", name, err)
+		}
+		release()
+		if release, err = take(b); err != nil {
+			t.Fatalf("%s after its release: %v", name, err)
+		}
+		release()
+	}
+}
+
 func TestOtherUsersCannotHoldTheLock(t *testing.T) {
 	i := temp(t)
 	if err := os.WriteFile(i.inRun(lockFile), nil, 0o644); err != nil { // as created by earlier versions

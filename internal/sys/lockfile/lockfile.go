@@ -31,7 +31,10 @@ func Lock(path string) (*os.File, error) {
 
 // LockExisting is Lock for a file that it must not create.
 func LockExisting(path string) (*os.File, error) {
-	f, err := os.Open(path)
+	f, err := os.OpenFile(path, os.O_RDWR, 0) // NFS locks only files that are open for writing
+	if err != nil {
+		f, err = os.Open(path) // such as on a disk that has become read-only
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open the lock: %w", err)
 	}

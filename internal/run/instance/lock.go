@@ -1,0 +1,87 @@
+package instance
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/sys/lockfile"
+)
+
+// ErrRunning means that another process has locked the instance.
+var ErrRunning = errors.New("already running")
+
+// Holder returns the process that holds the lock, or held it last.
+func (i Instance) Holder() (pid int, err error) {
+	b, err := os.ReadFile(i.inRun(lockFile))
+	if err != nil {
+		return 0, fmt.Errorf("read the lock: %w", err)
+	}
+	if pid, err = strconv.Atoi(strings.TrimSpace(string(b))); err != nil {
+		return 0, fmt.Errorf("read the lock: %w", err)
+	}
+	return pid, nil
+}
+
+// Lock locks the instance until the returned function is called or the process ends. It fails with ErrRunning if
+// another process holds the lock.
+func (i Instance) Lock() (unlock func(), err error) {
+	f, err := lockfile.Lock(i.inRun(lockFile))
+	if errors.Is(err, lockfile.ErrLocked) {
+		return nil, fmt.Errorf("instance %s: %w", i.Name, ErrRunning)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err = f.Truncate(0); err == nil {
+		_, err = f.WriteString(strconv.Itoa(os.Getpid()))
+	}
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("write the lock: %w", err)
+	}
+	state, err := i.lockState()
+	if err != nil {
+		f.Close()
+		return nil, err
+	}
+	return func() { state.Close(); f.Close() }, nil
+}
+
+// lockState keeps two containers from using one state folder, since each has a run folder of its own. The result is nil
+// if there is no folder yet.
+func (i Instance) lockState() (*os.File, error) {
+	const attempts, pause = 50, 20 * time.Millisecond // the last holder's child has its locks until it runs its program
+	for attempt := range attempts {
+		f, err := lockfile.LockExisting(i.inState(marker)) // unlike the folder, no other user can open it
+		if errors.Is(err, fs.ErrNotExist) && attempt == 0 {
+			return nil, nil
+		} else if !errors.Is(err, lockfile.ErrLocked) {
+			return f, err
+		}
+		time.Sleep(pause)
+	}
+	return nil, i.sharedError()
+}
+
+// Reserve keeps other containers from the state folder until this process ends or calls release. Lock cannot do that
+// while one process hands the instance to the next.
+func (i Instance) Reserve() (release func(), err error) {
+	if err := os.MkdirAll(filepath.Dir(i.StateDir), 0o755); err != nil {
+		return nil, fmt.Errorf("make the parent of the state folder: %w", err)
+	}
+	f, err := lockfile.Lock(i.StateDir + ".lock")
+	if errors.Is(err, lockfile.ErrLocked) {
+		return nil, i.sharedError()
+	}
+	return func() { f.Close() }, err
+}
+
+func (i Instance) sharedError() error {
+	return fmt.Errorf("another container or instance uses %s; stop it first", i.StateDir)
+}
