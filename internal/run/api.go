@@ -28,13 +28,12 @@ func (u *up) startAPI() error {
 	warn := func(text string) { u.Say("  warning: %s", text) }
 	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: u.cfg.NoGatewayAPI, Notice: warn}
 	api, err := apiserver.Start(u.Context(), apiserver.Config{
-		Dir: u.inst.StateDir, Listeners: append([]net.Listener{u.apiLoopback, forNodes}, u.published.api...),
+		Dir: u.inst.StateDir, Listeners: append([]net.Listener{u.apiLoopback, forNodes}, u.published.API...),
 		Advertise:    u.apiAddr(),
 		ServiceCIDRs: u.cfg.ServiceCIDRs(), DNSAddrs: u.cfg.DNSAddrs(), ClusterDomain: u.cfg.ClusterDomain,
 		NodePorts: apiserver.PortRange{First: 30000, Last: 32767}, Dial: u.dial, Log: u.opt.Log,
 		CertificateLifetime: u.cfg.CertificateLifetime, Notice: warn, Seed: gateways.Seed,
-		PolicyWarning: u.policies.policyWarning, Instance: &u.published,
-		Services: afterStart{u.lan(), u.published.started, u.Context().Done()},
+		PolicyWarning: u.policies.policyWarning, Instance: u.gate, Services: u.gate,
 	})
 	if err != nil {
 		return err
@@ -61,7 +60,7 @@ func (u *up) chooseAPIPort() (err error) {
 	for range attempts {
 		if u.apiLoopback, err = u.listenAPI("127.0.0.1"); err == nil {
 			u.OnClose(func() { u.apiLoopback.Close() })
-			return u.openPublished()
+			return nil
 		}
 		if u.opt.FixedAPIPort || u.cfg.Publish { // a container publishes one fixed port
 			break

@@ -314,7 +314,7 @@ func (u *up) startControl(pods func(context.Context) *kube.Pods) error {
 	answers.Backup = func(ctx context.Context, w io.Writer) error {
 		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().Objects(ctx))
 	}
-	u.published.answers.Store(answers.ReadOnly())
+	u.gate.Answer(answers.ReadOnly())
 	socket, err := u.sockets.Listener("control", func() (net.Listener, error) {
 		return controlsocket.Listen(u.inst.ControlSocket(), u.opt.Owner.UID)
 	})

@@ -10,8 +10,6 @@
 //	policies.go  enforces NetworkPolicies
 //	cluster.go   everything that watches the API: controllers, and the Service layer and kubelet of each node
 //	former.go    clears what removed nodes have left
-//	publish.go   the ways in for a client without a route to the nodes
-//	lanzone.go   the names for other machines
 //
 // It has no rules of its own. Each component is described in its own package.
 package run
@@ -33,11 +31,14 @@ import (
 	"minato/internal/cluster/nodes"
 	"minato/internal/loadbalancer/announce/neighbours"
 	"minato/internal/proxy/spool"
+	"minato/internal/run/control"
 	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
 	"minato/internal/run/lifecycle"
 	"minato/internal/run/progress"
+	"minato/internal/run/publish"
 	"minato/internal/run/teardown"
+	"minato/internal/run/zone"
 	"minato/internal/source"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
@@ -97,12 +98,13 @@ type up struct {
 	*lifecycle.Process
 
 	apiLoopback net.Listener
-	published   published
+	published   publish.Ports
 	network     *nodes.Network
 	fleet       *fleet.Fleet
 	neighbours  *neighbours.Neighbours // nil if no other machines are on the nodes' network
 	containerd  *containerd.Daemon
 	images      *images.Store
+	gate        *publish.Gate
 	api         atomic.Pointer[apiserver.Server]
 	policies    enforcer
 }
@@ -116,7 +118,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	}
 	u := &up{inst: inst, cfg: cfg, opt: opt, Progress: progress.To(opt.Progress), builder: source.NewBuilder(),
 		board: new(status.Board), limits: connlimit.New(opt.Log, baseMemory)}
-	u.policies.ready, u.published.started = make(chan struct{}), make(chan struct{})
+	u.policies.ready = make(chan struct{})
 	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.Spare}, opt.Log)
 	u.Say("minato: instance %s, %s, state in %s", inst.Name, plural.Of(len(cfg.Nodes), "node"), inst.StateDir)
 	unlock, replaced, err := u.acquire(ctx)
@@ -173,9 +175,15 @@ func (u *up) start() error {
 	if err := u.chooseAPIPort(); err != nil {
 		return err
 	}
+	u.published = publish.Ports{Process: u.Process, Sockets: u.sockets, Board: u.board, Log: u.opt.Log}
+	if err := u.published.Open(u.cfg); err != nil {
+		return err
+	}
 	if err := u.Step("network", u.startNetwork); err != nil {
 		return err
 	}
+	lan := control.LAN{Settings: u.cfg, Link: nodes.HostLink(u.inst.Name), Source: u.builder, Fleet: u.fleet}
+	u.gate = publish.NewGate(u.Context(), lan)
 	others := make(chan error, 2)
 	go func() { others <- u.Step("containerd", u.startRuntime) }()
 	go func() { others <- progress.Limit("the search for used LAN addresses", waitLimit, u.probe) }()
@@ -186,7 +194,10 @@ func (u *up) start() error {
 	if err := progress.Limit("the kubelets and controllers to start", waitLimit, u.startCluster); err != nil {
 		return err
 	}
-	if err := errors.Join(u.startPublished(), u.startLANZone()); err != nil {
+	u.published.Forward(lan)
+	names := zone.Server{Instance: u.inst, Settings: u.cfg, Source: u.builder, Sockets: u.sockets, Board: u.board,
+		Log: u.opt.Log}
+	if err := names.Start(u.Process, waitLimit); err != nil {
 		return err
 	}
 	err = u.Step("nodes ready", func() error { return u.fleet.AwaitReady(u.Context(), u.Progress) })
@@ -213,7 +224,7 @@ func (u *up) start() error {
 	if err := u.succeed(); err != nil {
 		return err
 	}
-	close(u.published.started)
+	u.gate.Open()
 	u.clearFormerNodes()
 	return nil
 }

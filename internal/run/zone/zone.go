@@ -1,9 +1,11 @@
-package run
+// Package zone serves the zone of --lan-zone at the addresses of this machine.
+package zone
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -17,64 +19,74 @@ import (
 	"minato/internal/dns/lanzone"
 	"minato/internal/dns/listen"
 	"minato/internal/dns/server"
+	"minato/internal/run/instance"
+	"minato/internal/run/lifecycle"
 	"minato/internal/run/progress"
+	"minato/internal/source"
+	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
 )
 
-// zoneRetry is how often a port of the zone is tried again.
-const zoneRetry = 2 * time.Second
+// retryInterval is how often a port of the zone is tried again.
+const retryInterval = 2 * time.Second
 
-// zoneServer serves the zone of --lan-zone.
-type zoneServer struct {
-	*up
+// Server serves the zone. Set its exported fields, and call Start.
+type Server struct {
+	Instance instance.Instance
+	Settings instance.Config
+	Source   *source.Builder
+	Sockets  *handover.Set
+	Board    *status.Board
+	Log      *slog.Logger
+
 	zone    atomic.Pointer[lanzone.Zone]
 	serving map[netip.Addr]func() // each function stops the server at its address
 }
 
-// startLANZone returns when the zone is served, or the board says why not. A taken port does not end the start: the
-// cluster works without the zone.
-func (u *up) startLANZone() error {
-	name, _ := u.cfg.Zone()
+// Start returns when the zone is served, or the board says why not. A taken port does not end the start: the cluster
+// works without the zone.
+func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
+	name, _ := z.Settings.Zone()
 	if name == "" {
 		return nil
 	}
-	owners, err := u.inst.ZoneOwners()
+	owners, err := z.Instance.ZoneOwners()
 	if err != nil {
-		u.opt.Log.Warn("cannot read the owners of names in the LAN zone; the oldest objects get them", "error", err)
+		z.Log.Warn("cannot read the owners of names in the LAN zone; the oldest objects get them", "error", err)
 	}
 	zone, err := lanzone.New(name, owners)
 	if err != nil {
 		return err
 	}
-	z := &zoneServer{up: u, serving: map[netip.Addr]func(){}}
+	z.serving = map[netip.Addr]func(){}
 	known, tried := make(chan struct{}), make(chan struct{})
 	await := func(done chan struct{}) error {
 		return progress.Limit("the names of --lan-zone", waitLimit, func() error {
 			select {
 			case <-done:
 				return nil
-			case <-u.Context().Done():
-				return context.Cause(u.Context())
+			case <-p.Context().Done():
+				return context.Cause(p.Context())
 			}
 		})
 	}
-	u.Run("names of the LAN zone", func(ctx context.Context) error {
+	p.Run("names of the LAN zone", func(ctx context.Context) error {
 		return z.follow(ctx, zone, sync.OnceFunc(func() { close(known) }))
 	})
 	if err := await(known); err != nil { // until then, a replaced process answers alone
 		return err
 	}
-	u.Serve("LAN zone", func(ctx context.Context) error { return z.serve(ctx, sync.OnceFunc(func() { close(tried) })) })
+	p.Serve("LAN zone", func(ctx context.Context) error { return z.serve(ctx, sync.OnceFunc(func() { close(tried) })) })
 	return await(tried)
 }
 
 // follow keeps the names up to date, and calls known whenever they are.
-func (z *zoneServer) follow(ctx context.Context, zone *lanzone.Zone, known func()) error {
-	changed, unsubscribe := z.builder.Subscribe()
+func (z *Server) follow(ctx context.Context, zone *lanzone.Zone, known func()) error {
+	changed, unsubscribe := z.Source.Subscribe()
 	defer unsubscribe()
 	for {
-		if s := z.builder.Current(); s.Complete && s.IngressesKnown && s.GatewayAPI.Known {
+		if s := z.Source.Current(); s.Complete && s.IngressesKnown && s.GatewayAPI.Known {
 			before := zone
 			if zone = zone.Next(s); zone.ContestedDiffers(before) {
 				z.recordContested(zone.Contested())
@@ -92,9 +104,9 @@ func (z *zoneServer) follow(ctx context.Context, zone *lanzone.Zone, known func(
 
 // recordContested saves the owners of the names that several namespaces ask for. It reports only the first one, because
 // anybody can make many.
-func (z *zoneServer) recordContested(owners map[string]string) {
-	if err := z.inst.SaveZoneOwners(owners); err != nil {
-		z.opt.Log.Warn("cannot save the owners of names in the LAN zone", "error", err)
+func (z *Server) recordContested(owners map[string]string) {
+	if err := z.Instance.SaveZoneOwners(owners); err != nil {
+		z.Log.Warn("cannot save the owners of names in the LAN zone", "error", err)
 	}
 	var found []status.Finding
 	if len(owners) > 0 {
@@ -102,26 +114,26 @@ func (z *zoneServer) recordContested(owners map[string]string) {
 		found = append(found, status.Finding{Part: "dns", Text: fmt.Sprintf("several namespaces ask for the name %s, "+
 			"and DNS answers for namespace %s; choose another name in the others", name, owners[name])})
 	}
-	z.board.Observe("names of the LAN zone", found...)
+	z.Board.Observe("names of the LAN zone", found...)
 }
 
 // serve keeps a server at each address of the zone, and calls tried after each attempt.
-func (z *zoneServer) serve(ctx context.Context, tried func()) error {
+func (z *Server) serve(ctx context.Context, tried func()) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	moved := wake.New()
-	if z.cfg.LANAccess && !z.cfg.Host { // a Host node starts again when it moves
+	if z.Settings.LANAccess && !z.Settings.Host { // a Host node starts again when it moves
 		watching.Go(func() { fail(nodes.WatchMachine(ctx, moved.Notify)) })
 	}
 	for ctx.Err() == nil {
 		var retry <-chan time.Time
 		problems := z.listen(ctx, fail)
 		if len(problems) > 0 {
-			retry = time.After(zoneRetry)
+			retry = time.After(retryInterval)
 		}
-		z.board.Observe("LAN zone", problems...)
+		z.Board.Observe("LAN zone", problems...)
 		tried()
 		select {
 		case <-ctx.Done():
@@ -139,8 +151,8 @@ func (z *zoneServer) serve(ctx context.Context, tried func()) error {
 }
 
 // listen starts the servers that are missing, and stops those at addresses that the machine has lost.
-func (z *zoneServer) listen(ctx context.Context, fail func(error)) (problems []status.Finding) {
-	name, port := z.cfg.Zone()
+func (z *Server) listen(ctx context.Context, fail func(error)) (problems []status.Finding) {
+	name, port := z.Settings.Zone()
 	addrs := z.addrs()
 	for a, stop := range z.serving {
 		if !slices.Contains(addrs, a) {
@@ -154,7 +166,7 @@ func (z *zoneServer) listen(ctx context.Context, fail func(error)) (problems []s
 			continue
 		}
 		socks, err := listen.Open(ctx, listen.Config{Addrs: []netip.Addr{a}, Port: port, Own: true, Sockets: 1,
-			Handover: z.sockets, Log: z.opt.Log})
+			Handover: z.Sockets, Log: z.Log})
 		if errors.Is(err, listen.ErrPortTaken) {
 			err = fmt.Errorf("another program has the port; stop it, or choose a free port, as in `minato up --replace "+
 				"--lan-zone %s:%d`, and let your resolver forward the zone to that port", name, max(port+1, 5300))
@@ -167,26 +179,26 @@ func (z *zoneServer) listen(ctx context.Context, fail func(error)) (problems []s
 		own, cancel := context.WithCancel(ctx)
 		var running sync.WaitGroup
 		running.Go(func() {
-			if err := errors.Join(answer.Serve(own, socks, z.opt.Log), socks.Close()); err != nil {
+			if err := errors.Join(answer.Serve(own, socks, z.Log), socks.Close()); err != nil {
 				fail(err)
 			}
 		})
 		z.serving[a] = func() { cancel(); running.Wait() }
-		z.opt.Log.Info("dns: serving the LAN zone", "zone", name, "address", a, "port", port)
+		z.Log.Info("dns: serving the LAN zone", "zone", name, "address", a, "port", port)
 	}
 	return problems
 }
 
 // addrs returns the addresses at which clients reach this machine.
-func (z *zoneServer) addrs() []netip.Addr {
-	if z.cfg.Host {
-		return z.cfg.Nodes[0].Addrs
+func (z *Server) addrs() []netip.Addr {
+	if z.Settings.Host {
+		return z.Settings.Nodes[0].Addrs
 	}
-	all := z.cfg.HostAddrs()
-	if !z.cfg.LANAccess {
+	all := z.Settings.HostAddrs()
+	if !z.Settings.LANAccess {
 		return all
 	}
-	for _, f := range z.cfg.Families {
+	for _, f := range z.Settings.Families {
 		// An error means that the machine is offline in this family. WatchMachine says when that changes.
 		if lan, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, nodes.Preference{}); err == nil {
 			all = append(all, lan.Addr.Addr())

@@ -1,0 +1,69 @@
+package publish
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync/atomic"
+
+	"minato/internal/sys/tunnel"
+)
+
+// Gate stands between the API and what it offers of the instance, because the API starts first. It holds back
+// connections until the start has finished, so that a replacement of the process delays them and does not refuse them.
+type Gate struct {
+	services tunnel.Services
+	answers  atomic.Pointer[http.ServeMux]
+	open     chan struct{}
+	ended    <-chan struct{}
+}
+
+// NewGate returns a closed Gate. If it is still closed when ctx ends, it refuses.
+func NewGate(ctx context.Context, services tunnel.Services) *Gate {
+	return &Gate{services: services, open: make(chan struct{}), ended: ctx.Done()}
+}
+
+// Open lets connections pass. Call it once, when the instance knows all Services and pools.
+func (g *Gate) Open() { close(g.open) }
+
+func (g *Gate) await(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+	case <-g.open:
+	case <-g.ended:
+	}
+	select {
+	case <-g.open: // a process that is being replaced still connects its last clients
+		return nil
+	default:
+		return errors.New("the cluster has not started")
+	}
+}
+
+// Ports implements tunnel.Services.
+func (g *Gate) Ports(t tunnel.Target) ([]tunnel.Port, error) {
+	if err := g.await(context.Background()); err != nil {
+		return nil, err
+	}
+	return g.services.Ports(t)
+}
+
+// Dial implements tunnel.Services.
+func (g *Gate) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
+	if err := g.await(ctx); err != nil {
+		return nil, err
+	}
+	return g.services.Dial(ctx, t)
+}
+
+// Answer sets the answers that the API gives in place of the control socket.
+func (g *Gate) Answer(answers *http.ServeMux) { g.answers.Store(answers) }
+
+func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if answers := g.answers.Load(); answers != nil {
+		answers.ServeHTTP(w, r)
+	} else {
+		http.Error(w, "the cluster is starting; try again in a moment", http.StatusServiceUnavailable)
+	}
+}
