@@ -13,6 +13,7 @@ import (
 	"minato/internal/cli/client"
 	"minato/internal/cluster/folders"
 	"minato/internal/run/backup"
+	"minato/internal/run/container"
 	"minato/internal/run/instance"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/text/plural"
@@ -107,9 +108,12 @@ func restoreCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(c.OutOrStdout(),
-				"instance %s restored from a backup of %s, made at %s; start it with `sudo minato up%s`\n",
-				inst.Name, head.Name, head.Made.Format("2006-01-02 15:04:05 MST"), o.NameFlag())
+			start := "start it with `sudo minato up" + o.NameFlag() + "`"
+			if container.InImage() {
+				start = "start its container"
+			}
+			fmt.Fprintf(c.OutOrStdout(), "instance %s restored from a backup of %s, made at %s; %s\n", inst.Name, head.Name,
+				head.Made.Format("2006-01-02 15:04:05 MST"), start)
 			if len(head.Empty) > 0 {
 				fmt.Fprintf(c.OutOrStdout(), "these claims have empty volumes: %s; if you have their folders, copy them to %s\n",
 					strings.Join(folders.Claims(head.Empty), ", "), inst.VolumesDir())

@@ -90,6 +90,11 @@ func TestAClusterOutlivesItsContainers(t *testing.T) {
 		c.run(t, "", "kubectl -n shop exec deploy/web -- sh -c 'for to in minato-ingress.kube-system "+c.addr+"; do "+
 			`timeout 10 wget -qO/dev/null --header Host:blog.localhost $to 2>/dev/null; echo $?; done'`, "0\n1\n")
 	})
+	t.Run("commands that print addresses name the way in", func(t *testing.T) {
+		c.run(t, "", "minato service minato-ingress -n kube-system --url", "kubectl minato service minato-ingress -n")
+		c.run(t, "", "minato dashboard --url >out 2>&1 & until grep -s http: out; do sleep 0.1; done; kill $!; cat out",
+			"kubectl minato dashboard")
+	})
 	t.Run("a stop leaves pods their grace", func(t *testing.T) {
 		if code := c.signal(t, syscall.SIGTERM); code != 0 {
 			t.Errorf("exit code %d", code)
@@ -131,7 +136,9 @@ func TestBelowAShell(t *testing.T) {
 	c.up(t)
 	deploy(t, c)
 	pages(t, c)
+	c.run(t, "", "minato backup saved", "")
 	c.run(t, "", "minato down; sleep 2; grep -slx sleep /proc/[0-9]*/comm", "/proc/") // the shell goes on
+	c.run(t, "", "minato restore --force saved", "start its container")
 }
 
 func TestAFailedStartEndsTheContainerWithItsCause(t *testing.T) {

@@ -44,7 +44,7 @@ func TestContainer(t *testing.T) {
 			m.serveOutside(t)
 			m.Run(t, fmt.Sprintf(desktop, engine))
 			steps := []step{{"start", startContainer}, {"README", followInContainer}, {"kinds", useKinds},
-				{"tools", useTools}, {"a new container", replaceContainer}}
+				{"tools", useTools}, {"tutorial", takeTutorial}, {"a new container", replaceContainer}}
 			if engine == "docker" {
 				m.Run(t, "sudo systemctl start docker")
 				steps = append(steps, step{"compose", useCompose})
@@ -108,6 +108,10 @@ func useTools(t *testing.T, m machine) {
 	m.Run(t, locally+"locally dashboard; curl -fsS $url", "<title>")
 	m.Run(t, "minato node add; minato node remove node4; k get nodes -o name", "node/node3\n$")
 	m.Await(t, "docker inspect minato", `"Status": "healthy"`)
+}
+
+func takeTutorial(t *testing.T, m machine) {
+	m.Run(t, "minato tutorial kinds --yes; minato tutorial kinds --clean")
 }
 
 const identities = "k get statefulset,svc,ingress,pvc,pv,node -o jsonpath='{.items[*].metadata.uid}'"

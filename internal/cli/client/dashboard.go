@@ -44,6 +44,9 @@ func dashboardCommand(o *Options) *cobra.Command {
 			}
 			secret := "/" + rand.Text()
 			url := "http://" + l.Addr().String() + secret + "/"
+			if !target.IsCluster() {
+				o.sayWayIn(c, "dashboard")
+			}
 			fmt.Fprintf(c.OutOrStdout(), "%s\n", url)
 			if !urlOnly {
 				OpenURL(c, url)

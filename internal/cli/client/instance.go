@@ -112,3 +112,12 @@ func Running(inst instance.Instance) bool {
 	}
 	return err == nil || errors.Is(err, fs.ErrPermission) // the socket is another user's
 }
+
+// sayWayIn names the command that works outside a container, where the addresses of an instance lead nowhere.
+func (o *Options) sayWayIn(c *cobra.Command, command ...string) {
+	inst, _ := o.Instance() // the caller has asked it already
+	if cfg, _, err := inst.Load(); err == nil && cfg.Publish {
+		fmt.Fprintf(c.ErrOrStderr(), "minato: outside a container, such an address may have no route; there, run "+
+			"`kubectl minato %s`\n", strings.Join(command, " "))
+	}
+}

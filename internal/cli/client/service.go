@@ -54,8 +54,8 @@ func serviceCommand(o *Options) *cobra.Command {
 			return f.printAddresses(c)
 		},
 	}
-	c.Flags().StringVarP(&f.to.Namespace, "namespace", "n", "default",
-		"namespace of the Service; through the API, the default is that of the context")
+	c.Flags().StringVarP(&f.to.Namespace, "namespace", "n", "",
+		"namespace of the Service (default: default; through the API, that of the context)")
 	c.Flags().BoolVar(&f.urlOnly, "url", false, "print the URLs without opening a browser")
 	c.Flags().Var(ListValue(&f.ports, parseLocalPort), "port",
 		"through the API, the local port for a port of the Service, or for its first, as `LOCAL[:PORT]` (default: any)")
@@ -87,15 +87,12 @@ func (f *serviceFlags) printAddresses(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	f.to.Namespace = cmp.Or(f.to.Namespace, "default")
 	urls, err := socket.Service(c.Context(), f.to.Namespace, f.to.Service)
 	if err != nil {
 		return err
 	}
-	inst, _ := f.options.Instance() // Client has checked it
-	if cfg, _, err := inst.Load(); err == nil && cfg.Publish {
-		fmt.Fprintf(c.ErrOrStderr(), "minato: outside a container, these addresses may have no route; there, run "+
-			"`kubectl minato service %s -n %s`\n", c.Flags().Arg(0), f.to.Namespace)
-	}
+	f.options.sayWayIn(c, "service", c.Flags().Arg(0), "-n", f.to.Namespace)
 	f.show(c, urls)
 	return nil
 }
@@ -113,7 +110,7 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 	if api.API, api.Transport, err = kube.UserTransport(f.Kubeconfig, f.Context); err != nil {
 		return err
 	}
-	if !c.Flags().Changed("namespace") || f.to.Namespace == "" {
+	if f.to.Namespace == "" {
 		f.to.Namespace = kube.UserNamespace(f.Kubeconfig, f.Context)
 	}
 	say := func(text string) { fmt.Fprintln(c.ErrOrStderr(), "minato:", layout.Escape(text)) }
