@@ -95,7 +95,7 @@ release: image ## write programs, packages, images, chart, manifests, SBOMs and 
 	scripts/release '$(VERSION)' '$(IMAGE)' '$(RELEASE_URL)' '$(CONTAINER)' $(if $(PUSH),-push)
 
 ##@ Test
-.PHONY: check lint test test-netns test-walkthrough test-walkthrough-dual test-walkthrough-ipv6 test-container images
+.PHONY: check lint vuln test test-all test-race test-netns test-walkthrough test-walkthrough-dual test-walkthrough-ipv6 test-container images
 
 check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 minutes warm)
 	go vet ./...
@@ -106,8 +106,18 @@ check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 
 lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, and lines of at most 120 characters
 	@scripts/lint
 
+vuln: $(CNI) $(CRDS) ## look for known vulnerabilities in the code that the programs call; VULNDB=URL names another database
+	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db '$(VULNDB)') ./cmd/...
+
 test: ## install what the tests need, and run everything that CI runs (over an hour cold on two CPUs; uses sudo)
 	@scripts/test
+
+test-all: ## as root: run every suite, in parts that can be resumed, and write docs/reference/tested.md (a day); PARTS=regex, LIST=1
+	@scripts/setup test
+	@go build -o bin/test-all.run ./test/all && exec bin/test-all.run -parts '$(PARTS)' $(if $(LIST),-list)
+
+test-race: build ## as root: the kubelet and `minato up` with the race detector, which `make test` leaves out
+	@scripts/test-race
 
 test-netns: ## the real-kernel tests, in network namespaces of their own
 	go test -count=1 ./test/netns/... ./internal/sys/nfnl/... ./internal/dataplane/...
@@ -116,10 +126,10 @@ test-walkthrough: build ## the articles, step by step, on real containers
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -parallel 3 -timeout 50m ./test/walkthrough/...
 
 test-walkthrough-dual: build ## the articles again, in instances of both IP families
-	MINATO_IP_FAMILY=dual MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 60m ./test/walkthrough/...
+	MINATO_IP_FAMILY=dual MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 60m ./test/walkthrough/...
 
 test-walkthrough-ipv6: build ## the articles again, in instances without IPv4; what needs it is skipped and says why
-	MINATO_IP_FAMILY=ipv6 MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 60m ./test/walkthrough/...
+	MINATO_IP_FAMILY=ipv6 MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 60m ./test/walkthrough/...
 
 test-container: container ## as root: run the image of `minato up` with runc
 	MINATO_CONTAINER=$(CURDIR)/bin/minato-image-linux-$(ARCH).tar go test -count=1 -v ./test/container
@@ -135,11 +145,11 @@ test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RU
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v \
 		-timeout $(if $(HOLD),0,3h) -run '$(RUN)' . $(if $(HOLD),-args -hold)
 
-test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, HOLD=1
+test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, SKIP=regex, HOLD=1
 	@scripts/setup vm
 	$(if $(RUN),,go run ./test/vm/prepare -all)
-	MINATO_RELEASE=$(abspath $(or $(RELEASE),bin/release)) go test -vet=off -count=1 -v -timeout 0 -run '$(RUN)' ./test/vm \
-		$(if $(HOLD),-args -hold)
+	MINATO_RELEASE=$(abspath $(or $(RELEASE),bin/release)) go test -vet=off -count=1 -v -timeout 0 -run '$(RUN)' \
+		-skip '$(SKIP)' ./test/vm $(if $(HOLD),-args -hold)
 
 test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb, a clone and krew in namespaces, and run the README; RELEASE=bin/release
 	@scripts/test-packages $(RELEASE)
@@ -164,7 +174,7 @@ conformance: build ## run upstream's conformance specs and write docs/reference/
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)' -skip '$(SKIP)'
-	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/reference/conformance.md)
+	$(if $(FOCUS),,go run ./test/conformance bin/conformance docs/reference/conformance.md $(TARGET))
 
 conformance-gateway: build ## run the Gateway API's suite and write docs/reference/conformance-gateway.yaml; TARGET=agent, RUN=regex, FLAGS
 	@scripts/setup cluster
@@ -173,23 +183,23 @@ conformance-gateway: build ## run the Gateway API's suite and write docs/referen
 		-gateway-version '$(VERSION)' -focus '$(or $(RUN),$(FOCUS))' -gateway-flags '$(FLAGS)' $(if $(HOLD),-hold)
 
 oracle: ## kube-proxy's own tests against minato's plan, rules and packets, and kube-proxy itself as control (4 minutes)
-	cd test/oracle && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -timeout 20m ./...
+	cd test/oracle && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v -timeout 20m ./...
 
 oracle-dns: ## compare DNS with CoreDNS 1.15.0, answer by answer (a module of its own; builds CoreDNS)
-	cd test/oracle/dns && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -timeout 20m ./...
+	cd test/oracle/dns && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v -timeout 20m ./...
 
 oracle-ingress: ## as root: compare Ingresses of a class that was taken over with Debian's nginx, request by request; RUN=regex
 	@scripts/setup test
 	go test -count=1 -run '$(RUN)' ./test/nginxoracle
 
 oracle-http2: ## run h2spec, the conformance tests for HTTP/2, against the Ingress proxy (a module of its own)
-	cd test/oracle/h2spec && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 ./...
+	cd test/oracle/h2spec && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v ./...
 
 ##@ Stress and measure
 .PHONY: fuzz stress stress-ingress stress-instance bench bench-compare
 
-fuzz: ## fuzz every reader of foreign bytes, 5 minutes each (FUZZTIME=5m)
-	scripts/fuzz
+fuzz: ## fuzz every reader of foreign bytes, 5 minutes each (FUZZTIME=5m); RUN=regex
+	scripts/fuzz '$(RUN)'
 
 stress: ## random changes, kills and errors for DURATION (10m); SEED=n does one again
 	go test -count=1 -v -timeout 0 ./test/stress -args -duration $(or $(DURATION),10m) $(if $(SEED),-seed $(SEED))
@@ -197,9 +207,9 @@ stress: ## random changes, kills and errors for DURATION (10m); SEED=n does one 
 stress-ingress: ## use Ingresses for DURATION (30s) while endpoints, pods, certificates and routes change
 	go test -count=1 -v -timeout 0 ./test/agent -run EverythingChanges -args -changing $(or $(DURATION),30s)
 
-stress-instance: build ## kill minato and containerd 20 times each, 50 times up and down, 50 suspends, 150 pods, 100 power cuts, 200 changes of the host, a flood of the proxy (two hours)
-	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 3h -v ./test/stress/instance -kills 20 -starts 50 -suspends 50 -pods 150 \
-		-cuts 100 -changes 100
+stress-instance: build ## kill minato and containerd 20 times each, 50 times up and down, 50 suspends, 150 pods, 100 power cuts, 200 changes of the host, a flood of the proxy (two hours); RUN=regex
+	MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -timeout 3h -v -run '$(RUN)' ./test/stress/instance -kills 20 -starts 50 \
+		-suspends 50 -pods 150 -cuts 100 -changes 100
 
 bench: ## measure, and print the rows of bench/RESULTS.md
 	bench/run

@@ -3,16 +3,19 @@
 //
 // Each target has one report, that of its last whole run, named TARGET-VERSION.xml after the version of Kubernetes.
 // Each spec that does not pass needs a reason in reasons.yaml. The command fails if one is missing, and if a reason is
-// no longer needed.
+// no longer needed. With a target, it fails only for the specs of that target, since the other one may not have run yet.
 package main
 
 import (
+	"cmp"
 	_ "embed"
 	"encoding/xml"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"sigs.k8s.io/yaml"
@@ -59,21 +62,34 @@ var targets = []target{
 }
 
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: conformance FOLDER FILE.md")
+	if len(os.Args) != 3 && len(os.Args) != 4 {
+		fmt.Fprintln(os.Stderr, "usage: conformance FOLDER FILE.md [TARGET]")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2]); err != nil {
+	if err := run(os.Args[1], os.Args[2], strings.Join(os.Args[3:], "")); err != nil {
 		fmt.Fprintln(os.Stderr, "conformance:", err)
 		os.Exit(1)
 	}
 }
 
-func run(folder, file string) error {
+func run(folder, file, only string) error {
 	var reasons []reason
 	if err := yaml.UnmarshalStrict(reasonsFile, &reasons); err != nil {
 		return fmt.Errorf("read reasons.yaml: %w", err)
 	}
+	err := writePage(folder, file, reasons)
+	i := slices.IndexFunc(targets, func(t target) bool { return t.name == only })
+	if err == nil || i < 0 {
+		return err
+	}
+	own, errOwn := targets[i].lastRun(folder)
+	if errOwn = cmp.Or(errOwn, unexplained(own, reasons)); errOwn == nil {
+		fmt.Printf("the specs of %s pass, but %s is not written: %v\n", only, file, err)
+	}
+	return errOwn
+}
+
+func writePage(folder, file string, reasons []reason) error {
 	var all []result
 	for _, t := range targets {
 		r, err := t.lastRun(folder)
@@ -87,6 +103,18 @@ func run(folder, file string) error {
 		return err
 	}
 	return os.WriteFile(file, []byte(text), 0o644)
+}
+
+// unexplained names the specs that neither pass nor have a reason.
+func unexplained(r result, reasons []reason) (problems error) {
+	for _, name := range slices.Sorted(maps.Keys(r.specs)) {
+		if r.specs[name] != passed && !slices.ContainsFunc(reasons, func(r reason) bool {
+			return slices.ContainsFunc(r.Specs, func(part string) bool { return strings.Contains(name, part) })
+		}) {
+			problems = errors.Join(problems, fmt.Errorf("add a reason: this spec does not pass: %s", name))
+		}
+	}
+	return problems
 }
 
 // lastRun reads the report of the target. It never joins several, because a spec that passes at a second try has still

@@ -59,7 +59,7 @@ func TestThePageComesFromOneWholeRun(t *testing.T) {
 				}
 			}
 			file := filepath.Join(dir, "page.md")
-			err := run(dir, file)
+			err := run(dir, file, "")
 			text, readErr := os.ReadFile(file)
 			switch {
 			case tt.wantErr == "":
@@ -72,6 +72,22 @@ func TestThePageComesFromOneWholeRun(t *testing.T) {
 				t.Errorf("a page was written all the same:\n%s", text)
 			}
 		})
+	}
+}
+
+func TestATargetIsJudgedBeforeTheOtherHasRun(t *testing.T) {
+	for status, passes := range map[string]bool{"passed": true, "failed": false} {
+		dir := t.TempDir()
+		file := filepath.Join(dir, "page.md")
+		if err := os.WriteFile(filepath.Join(dir, "up-v1.xml"), report(status+" a [Conformance]"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if err := run(dir, file, "up"); (err == nil) != passes {
+			t.Errorf("a spec has %s: %v", status, err)
+		}
+		if _, err := os.Stat(file); err == nil || run(dir, file, "agent") == nil {
+			t.Error("a target without a report counts")
+		}
 	}
 }
 

@@ -47,7 +47,6 @@ func page(all []result, reasons []reason) (string, error) {
 		b.WriteString("\n## Specs that do not pass\n")
 	}
 	var problems []error
-	explained := map[string]bool{}
 	for _, r := range reasons {
 		fmt.Fprintf(&b, "\n%s\n\n", strings.TrimSpace(r.Reason))
 		for _, part := range r.Specs {
@@ -59,15 +58,12 @@ func page(all []result, reasons []reason) (string, error) {
 				if passes[name] {
 					problems = append(problems, fmt.Errorf("remove a reason: this spec passes: %s", name))
 				}
-				explained[name] = true
 				fmt.Fprintf(&b, "- %s\n", name)
 			}
 		}
 	}
-	for _, name := range names {
-		if !passes[name] && !explained[name] {
-			problems = append(problems, fmt.Errorf("add a reason: this spec does not pass: %s", name))
-		}
+	for _, r := range all {
+		problems = append(problems, unexplained(r, reasons))
 	}
 	return b.String(), errors.Join(problems...)
 }

@@ -1,0 +1,88 @@
+//go:build linux
+
+// Command all runs every suite of tests, one part after the other, and records the results in results.json and in
+// docs/reference/tested.md. It leaves out the parts that have passed with the present version, so a run can be resumed.
+// `make test-all` starts it in the checkout's top folder.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"os/signal"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+const (
+	resultsFile = "test/all/results.json"
+	pageFile    = "docs/reference/tested.md"
+	logFolder   = "bin/test-all"
+)
+
+// written are the files that the suites write. A change of them makes no new version.
+var written = []string{resultsFile, pageFile, "docs/reference/conformance.md",
+	"docs/reference/conformance-gateway.yaml"}
+
+func main() {
+	log.SetFlags(0)
+	only := flag.String("parts", "", "run only the parts whose name matches this regular expression")
+	list := flag.Bool("list", false, "only print the parts that would run, and renew the page")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, *only, *list); err != nil {
+		log.Fatal("test-all: ", err)
+	}
+}
+
+func run(ctx context.Context, only string, list bool) error {
+	pattern, err := regexp.Compile(only)
+	if err != nil {
+		return fmt.Errorf("read PARTS: %w", err)
+	}
+	all, err := suites(".")
+	if err != nil {
+		return err
+	}
+	var chosen []part
+	for _, s := range all {
+		chosen = append(chosen, s.parts...)
+	}
+	if chosen = slices.DeleteFunc(chosen, func(p part) bool { return !pattern.MatchString(p.name) }); len(chosen) == 0 {
+		return fmt.Errorf("no part matches %q; LIST=1 prints them", only)
+	}
+	known, err := load(resultsFile)
+	if err != nil {
+		return err
+	}
+	r := runner{make: "make", logs: logFolder, out: os.Stdout, version: version, known: known,
+		save: func() error { return save(resultsFile, pageFile, all, known) }}
+	if list {
+		return errors.Join(r.list(chosen), r.save())
+	}
+	return r.run(ctx, chosen)
+}
+
+// version names the last commit that has changed anything but the results.
+func version() (string, error) {
+	paths := []string{"--", "."}
+	for _, file := range written {
+		paths = append(paths, ":!"+file)
+	}
+	commit, err := exec.Command("git", append([]string{"log", "-1", "--format=%h", "--abbrev=8"}, paths...)...).Output()
+	changes, errChanges := exec.Command("git", append([]string{"status", "--porcelain"}, paths...)...).Output()
+	if err := errors.Join(err, errChanges); err != nil {
+		return "", fmt.Errorf("ask git for the version: %w", err)
+	}
+	if len(changes) > 0 {
+		return "", fmt.Errorf("a result must name the version that was tested; commit these changes first:\n%s", changes)
+	}
+	return strings.TrimSpace(string(commit)), nil
+}

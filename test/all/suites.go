@@ -1,0 +1,108 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+// suite is a row of the page.
+type suite struct {
+	title string
+	parts []part
+}
+
+// part is one call of make, which should take at most an hour on two CPUs.
+type part struct {
+	name    string
+	args    []string
+	release bool // it tests the files of `make release`
+}
+
+// suites returns the suites of a checkout. It reads the names of tests from their files, so that none is forgotten.
+func suites(top string) ([]suite, error) {
+	kubeadm, errKubeadm := functions(top, "Test", "test/cluster")
+	guests, errGuests := functions(top, "Test", "test/vm")
+	stresses, errStresses := functions(top, "Test", "test/stress/instance")
+	fuzzers, errFuzzers := functions(top, "Fuzz", "...")
+	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { // these have targets of their own
+		return name == "TestConformance" || name == "TestGatewayConformance"
+	})
+	return []suite{
+		{"everything that CI runs", targets("test")},
+		{"the articles with both IP families, and with IPv6 alone",
+			targets("test-walkthrough-dual", "test-walkthrough-ipv6")},
+		{"kube-proxy's tests, CoreDNS's answers and h2spec", targets("oracle", "oracle-dns", "oracle-http2")},
+		{"clusters of kubeadm", tests("test-cluster", kubeadm)},
+		{"Kubernetes' conformance specs", each("conformance", "TARGET", "up", "agent")},
+		{"the Gateway API's conformance suite", each("conformance-gateway", "TARGET", "up", "agent")},
+		{"upgrades from the releases, and back", each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2")},
+		{"the package, a clone and krew", released(targets("test-packages"))},
+		{"Debian systems, Docker and Podman in QEMU",
+			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
+		{"encodings on arm64", targets("test-arm64")},
+		{"other projects' charts", targets("test-installs")},
+		{"random changes, kills and power cuts", append(targets("stress"), tests("stress-instance", stresses)...)},
+		{"the race detector for the cluster", targets("test-race")},
+		{"fuzzing", tests("fuzz", fuzzers)},
+	}, errors.Join(errKubeadm, errGuests, errStresses, errFuzzers)
+}
+
+func targets(names ...string) (all []part) {
+	for _, name := range names {
+		all = append(all, part{name: name, args: []string{name}})
+	}
+	return all
+}
+
+// each returns a part for each value of a variable.
+func each(target, variable string, values ...string) (all []part) {
+	for _, v := range values {
+		all = append(all, part{name: target + " " + v, args: []string{target, variable + "=" + v}})
+	}
+	return all
+}
+
+// tests returns a part for each test, and one for each long subtest, which the part of its test leaves out.
+func tests(target string, names []string, long ...string) (all []part) {
+	exact := func(name string) string { return "^" + strings.ReplaceAll(name, "/", "$$/^") + "$$" } // make halves the $$
+	for _, name := range slices.Concat(names, long) {
+		p := part{name: target + " " + name, args: []string{target, "RUN=" + exact(name)}}
+		var apart []string
+		for _, subtest := range long {
+			if strings.HasPrefix(subtest, name+"/") {
+				apart = append(apart, exact(subtest))
+			}
+		}
+		if len(apart) > 0 {
+			p.args = append(p.args, "SKIP="+strings.Join(apart, "|"))
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+func released(all []part) []part {
+	for i := range all {
+		all[i].args, all[i].release = append(all[i].args, "RELEASE=bin/release"), true
+	}
+	return all
+}
+
+// functions returns the names with a prefix, such as Test, of the functions in the test files of a folder. "..." stands
+// for all folders.
+func functions(top, prefix, folder string) (names []string, _ error) {
+	files := ":(glob)" + strings.Replace(folder, "...", "**", 1) + "/*_test.go"
+	out, err := exec.Command("git", "-C", top, "grep", "-hoP", `^func \K`+prefix+`\w+(?=\(\w+ \*testing\.[TF]\))`, "--",
+		files).Output()
+	if err != nil {
+		return nil, fmt.Errorf("find the functions %s* in %s: %w", prefix, folder, err)
+	}
+	names = strings.Fields(string(out))
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
