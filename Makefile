@@ -106,8 +106,12 @@ check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 
 lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, and lines of at most 120 characters
 	@scripts/lint
 
-vuln: $(CNI) $(CRDS) ## look for known vulnerabilities in the code that the programs call; VULNDB=URL names another database
-	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db '$(VULNDB)') ./cmd/...
+# govulncheck needs over 20 GB to follow the calls in the source, so it reads the programs, with their symbols.
+vuln: $(CNI) $(CRDS) ## look for known vulnerabilities in the programs; VULNDB=URL names another database
+	go build -o bin/vuln/ ./cmd/...
+	@status=0; for program in bin/vuln/*; do echo "== $$program"; \
+		go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(if $(VULNDB),-db '$(VULNDB)') -mode binary $$program || status=1; \
+	done; exit $$status
 
 test: ## install what the tests need, and run everything that CI runs (over an hour cold on two CPUs; uses sudo)
 	@scripts/test
