@@ -28,7 +28,7 @@ script /usr/local/bin/minato <<'END'
 [ ! -t 1 ] || terminal='-t -e NO_COLOR=1'
 exec docker exec $terminal minato minato "$@"
 END
-ln -s /usr/local/bin/minato bin; sudo ln -s /mnt/kubectl-minato /usr/local/bin`
+ln -s /usr/local/bin/minato bin; sudo tar -xzf /mnt/client.tar.gz -C /usr/local/bin kubectl-minato`
 
 var dockerRun = regexp.MustCompile(`docker run (.*\\\n)*.*`)
 
@@ -38,7 +38,7 @@ func TestContainer(t *testing.T) {
 			files := guest.Engines.Images(t, "busybox", "nginx", "thr3a/debugger")
 			files["image"] = released(t, "minato-image-linux-amd64.tar")
 			files["minato"] = released(t, "minato-linux-amd64")
-			files["kubectl-minato"] = released(t, "kubectl-minato-linux-amd64")
+			files["client.tar.gz"] = released(t, "kubectl-minato-linux-amd64.tar.gz")
 			files["compose.yaml"] = released(t, "compose.yaml")
 			m := machine{guest.Boot(t, guest.Engines, files)}
 			m.serveOutside(t)
