@@ -70,6 +70,10 @@ func TestAClusterOutlivesItsContainers(t *testing.T) {
 		c.await(t, "minato status", "")
 	}
 
+	t.Run("a browser opens a name below localhost", func(t *testing.T) {
+		c.publish(t, "80")
+		world.BrowseIn(t, c.host, "http://shop.localhost/").Until(t, `document.body?.innerText.includes("written by web-")`)
+	})
 	t.Run("the first process reaps those of deleted pods", func(t *testing.T) {
 		c.run(t, "", "kubectl -n blog delete pods --all", "deleted")
 		c.await(t, "! grep -s '^State:.Z' /proc/[0-9]*/status | grep .", "")

@@ -5,10 +5,12 @@
 package container_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,6 +28,7 @@ import (
 	"minato/internal/cluster/kubelet/cgroup"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/portforward"
 	"minato/test/world"
 )
 
@@ -134,6 +137,18 @@ func (c *container) start(t testing.TB) {
 		t.Fatal(err)
 	}
 	go func() { _ = c.process.Wait(); close(c.ended) }() // wait reads the exit code
+}
+
+// publish forwards a port of the host's loopback to the container, as `docker run -p` does.
+func (c *container) publish(t testing.TB, port string) {
+	t.Helper()
+	l, err := c.host.Listen(t.Context(), "tcp", "127.0.0.1:"+port)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := portforward.New(portforward.Config{Failed: func(_ net.Addr, err error) { t.Error(err) }})
+	f.TCP(l, func(ctx context.Context) (net.Conn, error) { return c.host.DialContext(ctx, "tcp", c.addr+":"+port) })
+	t.Cleanup(func() { l.Close(); f.Finish(false) })
 }
 
 func (c *container) runc(args ...string) *exec.Cmd {

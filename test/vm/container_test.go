@@ -5,6 +5,7 @@ package vm_test
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"testing"
 
 	"minato/test/readme"
@@ -44,10 +45,10 @@ func TestContainer(t *testing.T) {
 			m.serveOutside(t)
 			m.Run(t, fmt.Sprintf(desktop, engine))
 			steps := []step{{"start", startContainer}, {"README", followInContainer}, {"kinds", useKinds},
-				{"tools", useTools}, {"tutorial", takeTutorial}, {"a new container", replaceContainer}}
+				{"tools", useTools}, {"a new container", replaceContainer}}
 			if engine == "docker" {
 				m.Run(t, "sudo systemctl start docker")
-				steps = append(steps, step{"compose", useCompose})
+				steps = append(slices.Insert(steps, 4, step{"tutorial", takeTutorial}), step{"compose", useCompose})
 			}
 			m.take(t, steps)
 		})
