@@ -6,11 +6,14 @@ import (
 )
 
 // Controller has the settings of the ingress-nginx whose class was taken over, as far as they are not part of an
-// Ingress's Policy. All Ingresses of the class share it. It is immutable.
+// Ingress's Policy. All Ingresses of the class share it. It also carries the Parameters of minato's own classes and
+// Gateways. It is immutable.
 type Controller struct {
 	Class     string
 	ConfigMap ObjectName // zero: it has none
 	Flags     ControllerFlags
+
+	Parameters *Parameters // nil: the class was taken over
 
 	Placement   Placement
 	Connections Connections

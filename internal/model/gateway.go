@@ -83,7 +83,7 @@ type GatewayAPI struct {
 	Policies Ordered[ObjectName, *BackendPolicy]
 	// Attached counts the accepted routes of each listener. It is apart, so that a new route changes no Gateway.
 	Attached   Ordered[ListenerRef, int]
-	ConfigMaps Ordered[ObjectName, bool] // with the CAs that served objects name; they are watched one by one
+	ConfigMaps Ordered[ObjectName, bool] // with CAs or parameters that served objects name; watched one by one
 	// Reported has the status that each object has in the API. It is apart, so that writing it changes no plan.
 	Reported Ordered[ObjectRef, *Reported]
 }
@@ -148,6 +148,7 @@ type Gateway struct {
 	// Labels and Annotations are spec.infrastructure, for the objects that are made for it.
 	Labels, Annotations map[string]string
 	ClientCertificate   *Certificate // that backends with TLS get to see; nil: none
+	Parameters          *Controller  // its own over those of its class; nil if neither has any
 }
 
 // Delegated reports whether other pods of minato serve the Gateway, and write the status that concerns it. g may be
@@ -270,6 +271,7 @@ type Listener struct {
 	Passthrough  bool   // only with ListenTLS: backends terminate TLS
 	Certificates []*Certificate
 	Clients      *ClientValidation // only with ListenHTTPS; nil: clients need no certificate
+	Handshake    Handshake         // from the parameters of its Gateway
 	Kinds        []string          // of the routes that it takes
 	Valid        bool              // it serves its routes
 	// Uncertified says that it only lacks a certificate. It keeps a port that it had, so that open connections go on.

@@ -11,7 +11,8 @@ func (g *GatewayAPI) writeText(b *strings.Builder) {
 		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", c.Ref, c.Controller, c.Used, c.Conditions.summary())
 	}
 	for gateway := range g.Gateways.Values() {
-		fmt.Fprintf(b, "%s class=%s served=%t%s\n", gateway.Ref, gateway.Class, gateway.Served, gateway.Conditions.summary())
+		fmt.Fprintf(b, "%s class=%s served=%t%s%s\n", gateway.Ref, gateway.Class, gateway.Served,
+			gateway.Conditions.summary(), gateway.Parameters.KeysText())
 		for _, p := range gateway.Ports {
 			if p.Proxied {
 				fmt.Fprintf(b, "  port %s target=%d\n", p.Name(), p.Target)

@@ -54,6 +54,7 @@ type Ingress struct {
 	Server      ServerSettings
 	Overrides   Overrides
 	Controller  *Controller // nil unless it is Adopted
+	Parameters  *Controller // of one of minato's own classes; nil if that has none
 	// Written is kept because annotations mean something else in a class that is taken over. It is nil in a fallback.
 	Written *WrittenIngress
 }
@@ -304,7 +305,7 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	if i.Passthrough {
 		b.WriteString(" passthrough")
 	}
-	b.WriteByte('\n')
+	b.WriteString(i.Parameters.KeysText() + "\n")
 	if i.Protection.Wanted() {
 		reasons := slices.Concat(i.Protection.Annotations, i.Protection.Controller)
 		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), i.Protection.Hosts)

@@ -30,6 +30,8 @@ type Snapshot struct {
 	// Controllers has the settings of each class that is taken over, in the order of --take-over-class. An unchanged one
 	// is the same pointer in the next snapshot.
 	Controllers []*Controller
+	// ClassParameters has the settings of minato's own IngressClasses that have parameters, in the same way.
+	ClassParameters []*Controller
 	// SetAside lists the objects whose newest versions are not in force, sorted by name.
 	SetAside []SetAside
 
@@ -133,7 +135,8 @@ func (s *Snapshot) Same(o *Snapshot) bool {
 		s.DNSKnown == o.DNSKnown && s.DNS == o.DNS && s.services.root == o.services.root &&
 		s.ingresses.root == o.ingresses.root && s.nodes.root == o.nodes.root && s.namespaces.root == o.namespaces.root &&
 		s.agents.root == o.agents.root && slices.Equal(s.conflicts, o.conflicts) && slices.Equal(s.SetAside, o.SetAside) &&
-		s.GatewayAPI.same(&o.GatewayAPI) && slices.Equal(s.Controllers, o.Controllers)
+		s.GatewayAPI.same(&o.GatewayAPI) && slices.Equal(s.Controllers, o.Controllers) &&
+		slices.Equal(s.ClassParameters, o.ClassParameters)
 }
 
 // Edit changes a snapshot before it is published. It must not be kept after With returns.

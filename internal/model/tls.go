@@ -214,7 +214,7 @@ type ControllerTLS struct {
 
 // HostTLS is what a host asks of the connections of its clients.
 type HostTLS struct {
-	Class   *Controller // nil unless the class of the host was taken over
+	Class   *Controller // nil unless the class of the host was taken over, or has parameters
 	Suites  Suites      // in place of those of the class; none: the same
 	Clients *ClientAuth // nil: clients are not asked for certificates
 }

@@ -64,7 +64,7 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 			a.unopened.Add(1)
 			limited, _ := c.(*connlimit.TCPConn)
 			limited.Rest(time.Now()) // as in nginx, it is idle until its first request
-			a.served.Go(func() { a.serve(a.server.counted(c, a.controller()), limited, secure) })
+			a.served.Go(func() { a.serve(a.server.counted(c, a.controller(secure)), limited, secure) })
 		case errno.Temporary(): // such as too many open files
 			time.Sleep(10 * time.Millisecond)
 		default:
@@ -79,19 +79,24 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.TCPConn, secure boo
 	closeSocket := func() { socket.Close() }
 	keep := context.AfterFunc(a.opening, closeSocket)
 	c, err := a.open(socket, secure)
+	opened := func() {
+		if a.unopened.Done(); c.engines != nil {
+			c.engines.opening.Done()
+		}
+	}
 	if !keep() || err != nil {
 		a.server.cfg.Log.Debug("ingress: connection closed", "client", socket.RemoteAddr(), "error", err)
 		socket.Close()
-		a.unopened.Done()
+		opened()
 		return
 	}
 	c.about.Limited, c.about.HTTP2 = limited, c.http2
 	if c.passthrough == nil && (c.http2 || a.server.cfg.Engine == route.EngineStandard) {
 		c.engines.standard.Add(c.Conn, c.about, c.http2)
-		a.unopened.Done()
+		opened()
 		return
 	}
-	a.unopened.Done()
+	opened()
 	defer socket.Close()
 	defer context.AfterFunc(a.life, closeSocket)()
 	if c.passthrough != nil {
@@ -116,15 +121,15 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	cfg := &a.server.cfg
 	peer := addrOf(socket.RemoteAddr())
 	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: addrOf(socket.LocalAddr()).Port(),
-		Gateway: a.gateway}
-	if err := a.admit(socket, c.about.Peer.WithZone("")); err != nil {
+		Gateway: a.gateway, Socket: peer.Addr().WithZone("")}
+	if err := a.admit(socket, c.about.Socket); err != nil {
 		return c, err
 	}
 	if c.Conn, err = wire.New(socket, cfg.Timeouts.Client); err != nil {
 		return c, err
 	}
 	var settings model.Connections
-	class := a.controller()
+	class := a.controller(secure)
 	if class != nil {
 		settings = class.Connections
 	}

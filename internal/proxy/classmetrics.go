@@ -96,7 +96,7 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 	counted := s.Classes.Of(s.class)
 	counted.Collect(out)
 	send(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(counted.Requests.Load()))
-	if s.plan.Port(route.IngressPort(false)).Controller != nil { // else connections belong to no class
+	if s.plan.Port(route.IngressPort(false)).Controller.TakenOver() { // else connections belong to no class
 		closed := counted.Closed.Load() // first, so that the difference is never negative
 		accepted := counted.Accepted.Load()
 		send(out, gauge, "nginx_process_connections", "Open connections of clients.", float64(accepted-closed),

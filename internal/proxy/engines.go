@@ -2,9 +2,11 @@ package proxy
 
 import (
 	"cmp"
+	"sync"
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/proxy/filter"
 	"minato/internal/proxy/http1"
 	"minato/internal/proxy/nethttp"
 	"minato/internal/route"
@@ -15,42 +17,63 @@ type engines struct {
 	tls      *terminator
 	own      *http1.Server
 	standard *nethttp.Server
+	opening  sync.WaitGroup // the connections that may still be given to them
+	retired  chan struct{}  // closed when they get no further connections
 }
 
-// controller returns the class whose settings count for new connections; nil if there is none.
-func (a *acceptor) controller() *model.Controller {
-	if a.gateway != nil {
-		return nil
+// maxEngines bounds the engines of an acceptor, because the owner of a Gateway can change its settings without end.
+const maxEngines = 8
+
+// controller returns the settings that count for new connections; nil if there are none.
+func (a *acceptor) controller(secure bool) *model.Controller {
+	if a.gateway == nil {
+		return a.front.plan().Port(route.IngressPort(false)).Controller
 	}
-	return a.front.plan().Port(route.IngressPort(false)).Controller
+	if port := filter.PortOf(a.front.plan(), a.gateway, secure); port != nil {
+		return port.Controller
+	}
+	return nil
 }
 
-// enginesFor returns the engines for some settings, and starts them when they are first needed. They run until stop.
+// enginesFor returns the engines for some settings, and starts them when they are first needed. The caller must
+// call Done of their opening.
 func (a *acceptor) enginesFor(c model.Connections) *engines {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if e := a.engines[c]; e != nil {
+		e.opening.Add(1)
 		return e
+	}
+	if len(a.engines) == maxEngines {
+		for _, e := range a.engines {
+			close(e.retired)
+		}
+		clear(a.engines)
 	}
 	cfg, chain := &a.server.cfg, a.front.chain
 	silence, idle := cfg.Timeouts.Client, cmp.Or(c.Idle, cfg.Timeouts.Idle)
 	head := cmp.Or(c.Head, silence)
-	e := &engines{tls: newTerminator(a.front.plan, cfg.Default, a.server.staples),
+	e := &engines{tls: newTerminator(a.front.plan, cfg.Default, a.server.staples), retired: make(chan struct{}),
 		own:      &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log},
 		standard: nethttp.NewServer(a.life, chain, head, silence, idle, cfg.Log)}
 	if c.NoHTTP2 {
 		e.tls.config.NextProtos = []string{"http/1.1"}
 	}
 	a.engines[c] = e
-	a.atStop(func(linger time.Duration) { e.own.Shutdown(a.life, linger, lastOpening) })
-	a.atStop(func(linger time.Duration) { e.standard.Shutdown(a.life, linger, a.unopened.Wait) })
+	e.opening.Add(1)
+	a.atEnd(e, func(linger time.Duration, _ func()) { e.own.Shutdown(a.life, linger, lastOpening) })
+	a.atEnd(e, func(linger time.Duration, awaitAdded func()) { e.standard.Shutdown(a.life, linger, awaitAdded) })
 	return e
 }
 
-// atStop calls shutdown as soon as the acceptor stops, which then waits for it.
-func (a *acceptor) atStop(shutdown func(linger time.Duration)) {
+// atEnd calls shutdown as soon as the engines are retired, or the acceptor stops, which then waits for it.
+func (a *acceptor) atEnd(e *engines, shutdown func(linger time.Duration, awaitAdded func())) {
 	a.running.Go(func() {
-		<-a.stopping
-		shutdown(a.linger)
+		select {
+		case <-a.stopping:
+			shutdown(a.linger, a.unopened.Wait)
+		case <-e.retired:
+			shutdown(linger, e.opening.Wait)
+		}
 	})
 }

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -68,7 +69,8 @@ func (c *listenerConfigs) forget(key weak.Pointer[model.Listener]) {
 // listenerConfig prefers a certificate with the server name itself to one with a wildcard. Otherwise crypto/tls chooses
 // the first one that fits the name and the client, or else the first one.
 func listenerConfig(l *model.Listener) *tls.Config {
-	config := &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites}
+	config := &tls.Config{CipherSuites: cmp.Or(l.Handshake.Suites, model.ClientSuites).IDs()}
+	config.MinVersion, config.MaxVersion = l.Handshake.Versions.Range()
 	if l.Protocol == model.ListenHTTPS {
 		config.NextProtos = []string{"h2", "http/1.1"}
 	}

@@ -49,6 +49,9 @@ func (s *Server) balancerAt(peer netip.Addr, class *model.Controller) (b balance
 	}
 	// The proxy itself sends none when it asks one of its own hosts for auth-url.
 	b.believed, b.optional = model.Within(class.Edge.Trusted, peer.WithZone("")), slices.Contains(s.cfg.Addrs, peer)
+	if !class.TakenOver() { // as with the flag, other clients connect directly
+		return b, class.Edge.ProxyProtocol && b.believed
+	}
 	return b, class.Edge.ProxyProtocol
 }
 

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -42,7 +43,7 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 	f.ingresses, hosts = f.ingresses.Next(changes)
 	class := s.Controller(own)
 	if own == "" {
-		class = f.soleController(s)
+		class = cmp.Or(f.soleController(s), s.MainParameters())
 	}
 	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() ||
 		takenOverAt(own, s) != takenOverAt(own, last) {

@@ -273,7 +273,7 @@ func pathChange(c *model.PathChange) string {
 // writeGateways prints each Gateway with its listeners and their rules.
 func (p *Plan) writeGateways(b *strings.Builder) {
 	for g, listeners := range p.Gateways() {
-		fmt.Fprintf(b, "gateway %s class=%s\n", g.Ref.ObjectName, g.Class)
+		fmt.Fprintf(b, "gateway %s class=%s%s\n", g.Ref.ObjectName, g.Class, g.Parameters.KeysText())
 		for _, l := range listeners {
 			fmt.Fprintf(b, "  listener %s", ListenerText(l.Listener))
 			if c, invalid := ListenerProblem(g, l.Listener); invalid {

@@ -87,7 +87,7 @@ func Attributes(host *table.Host, r *table.Rule) []string {
 			host = part
 		}
 	}
-	all = append(all, host.Security.Attributes()...)
+	all = append(append(all, host.Security.Attributes()...), r.Controller.Keys()...)
 	all = append(append(all, r.Policy.Attributes()...), snippetAttributes(r)...)
 	for _, b := range otherShares(r) {
 		all = append(all, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, r.TotalWeight(), b, b.Source))

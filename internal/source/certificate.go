@@ -93,12 +93,13 @@ type ClassObject struct {
 	Served bool // its controller is minato
 
 	controller string
+	parameters model.ObjectRef // zero: it has none
 	// The Helm release of its controller; empty if it is not known.
 	namespace, instance string
 }
 
 // IngressClass converts an API object. It is pure.
 func IngressClass(o *networkingv1.IngressClass) *ClassObject {
-	return &ClassObject{Name: o.Name, Served: o.Spec.Controller == IngressController,
+	return &ClassObject{Name: o.Name, Served: o.Spec.Controller == IngressController, parameters: ParametersOf(o),
 		controller: o.Spec.Controller, namespace: o.Annotations[annotationNamespace], instance: o.Labels[labelInstance]}
 }

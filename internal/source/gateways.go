@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/gateway"
+	"minato/internal/source/nginx"
 )
 
 // GatewayObjects has the objects of the Gateway API by their kinds. Until Await, a kind counts as listed, so a process
@@ -71,21 +72,26 @@ func (all GatewayObjects) markAllChanged() {
 	}
 }
 
-// CAObject is a ConfigMap with the certificates of CAs, or the reason why it has none.
+// CAObject is a ConfigMap that an object of the Gateway API names. It has the certificates of CAs, or the reason why it
+// has none.
 type CAObject struct {
 	Name    model.ObjectName
 	der     [][]byte
 	problem string
+
+	data    map[string]string // for those that name it as their parameters
+	missing string            // why there is no such ConfigMap; empty if there is
 }
 
 // NoCAs stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's answer.
 func NoCAs(name model.ObjectName, refused error) *CAObject {
-	return &CAObject{Name: name, problem: whyMissing(refused, missingConfigMap)}
+	why := whyMissing(refused, missingConfigMap)
+	return &CAObject{Name: name, problem: why, missing: why}
 }
 
 // CAs converts a ConfigMap that has certificates in its key ca.crt.
 func CAs(o *corev1.ConfigMap) *CAObject {
-	out := &CAObject{Name: NameOf(o)}
+	out := &CAObject{Name: NameOf(o), data: o.Data}
 	text := withoutBOMs(append([]byte(o.Data["ca.crt"]), o.BinaryData["ca.crt"]...))
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil {
@@ -173,6 +179,10 @@ func (w *world) cluster() gateway.Cluster {
 		CAs: func(name model.ObjectName) ([][]byte, string) {
 			o := cmp.Or(w.CAs.known[name], NoCAs(name, nil))
 			return o.der, o.problem
+		},
+		Parameters: func(name model.ObjectName) (nginx.ParameterMap, bool) {
+			o := cmp.Or(w.CAs.known[name], NoCAs(name, nil))
+			return w.Policy.parameterMap(name, o.data, o.missing), w.CAs.read(name)
 		},
 		Labels: func(name string) map[string]string { return w.Namespaces.known[model.ObjectName{Name: name}].Labels },
 	}

@@ -88,7 +88,7 @@ func (w *world) takenOver() (all []*model.Controller) {
 
 // classesRead reports whether everything has been read that the classes name.
 func (w *world) classesRead() bool {
-	return !slices.ContainsFunc(w.takenOver(), func(c *model.Controller) bool {
+	return !slices.ContainsFunc(append(w.takenOver(), w.classParameters()...), func(c *model.Controller) bool {
 		return slices.ContainsFunc(ClassMaps(c), func(n model.ObjectName) bool { return !w.Headers.read(n) }) ||
 			slices.ContainsFunc(ClassSecrets(c), func(n model.ObjectName) bool { return !w.NamedSecrets.read(n) })
 	})

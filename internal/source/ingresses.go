@@ -29,6 +29,7 @@ func (w *world) commitIngresses(e *model.Edit) {
 		w.adopted.set(name, i)
 	}
 	e.SetControllers(w.takenOver())
+	e.SetClassParameters(w.classParameters())
 	if !w.ingressesKnown && w.referencesRead() {
 		w.ingressesKnown = true
 		e.SetIngressesKnown()
@@ -55,6 +56,9 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 	addReferrers(toPasswords, maps.Keys(w.Passwords.changes()))
 	configMaps := w.Headers.changes()
 	addReferrers(toHeaders, maps.Keys(configMaps))
+	if len(classes)+len(configMaps) > 0 {
+		addReferrers(toClass, slices.Values(w.renewParameters()))
+	}
 	if _, changed := secrets[w.Policy.DefaultCertificate]; changed {
 		maps.Copy(stale, w.referrers[reference{kind: toDefaultCertificate}])
 	}
@@ -141,6 +145,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 		w.joinController(&out)
 		w.Policy.placeIngress(&out)
 	}
+	w.joinParameters(&out)
 	if why := leftOut(&out); why != "" {
 		out.Served, out.Passthrough, out.Findings = false, false, model.Findings{model.ClassUnserved.Sharedf("%s", why)}
 		return &out

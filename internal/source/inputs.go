@@ -192,13 +192,15 @@ func namedBy(ingress func(*model.Ingress) []model.ObjectName,
 		for _, c := range model.Diff(last, next).Ingresses {
 			added, removed = append(added, ingress(c.New)...), append(removed, ingress(c.Old)...)
 		}
-		if class == nil || slices.Equal(last.Controllers, next.Controllers) {
+		before := slices.Concat(last.Controllers, last.ClassParameters)
+		now := slices.Concat(next.Controllers, next.ClassParameters)
+		if class == nil || slices.Equal(before, now) {
 			return added, removed
 		}
-		for _, c := range next.Controllers {
+		for _, c := range now {
 			added = append(added, class(c)...)
 		}
-		for _, c := range last.Controllers {
+		for _, c := range before {
 			removed = append(removed, class(c)...)
 		}
 		return added, removed

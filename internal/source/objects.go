@@ -22,7 +22,7 @@ type Batch struct {
 	Secrets        Objects[*SecretObject]   // of type kubernetes.io/tls
 	NamedSecrets   Objects[*SecretObject]   // of any type, because an Ingress or the administrator names them
 	Passwords      Objects[*PasswordObject] // Secrets that Ingresses name
-	Headers        Objects[*HeadersObject]  // ConfigMaps that Ingresses name
+	Headers        Objects[*HeadersObject]  // ConfigMaps that Ingresses and their classes name
 	Pools          Objects[*PoolConfig]     // has at most one
 	AddressPools   Objects[*PoolObject]
 	Advertisements Objects[*AdvertisementObject]
@@ -39,7 +39,7 @@ type Batch struct {
 	AssumeBGPSecrets bool
 
 	GatewayAPI GatewayObjects
-	CAs        Objects[*CAObject] // ConfigMaps that Gateways and BackendTLSPolicies name
+	CAs        Objects[*CAObject] // ConfigMaps that objects of the Gateway API name
 
 	controllers controllers // see ControllerMaps
 

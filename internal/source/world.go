@@ -26,7 +26,8 @@ type world struct {
 	gateways       *gateway.Graph
 	referrers      referrers
 	adopted        adopted
-	ingressesKnown bool // with everything that they refer to
+	parameters     map[string]*model.Controller // of each served IngressClass; nil if it has none
+	ingressesKnown bool                         // with everything that they refer to
 
 	unjoined map[model.IngressName]model.SetAside // Ingresses for which joinIngress panicked
 	failure  *guard.Panic                         // of the last commit

@@ -23,6 +23,7 @@ func TestGatewaysInManifests(t *testing.T) {
 	const plain, secure = "protocol: HTTP, port: 80",
 		"protocol: HTTPS, port: 443, hostname: a.example, tls: {certificateRefs: [{name: tls}]}"
 	edge, shop := gateway("edge", "vendor", plain), web+route("shop", "name: edge", toWeb)
+	tuned := gateway("edge", "minato, infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: tuning}}", plain)
 	selecting := gateway("edge", "vendor", plain+", allowedRoutes: {namespaces: {from: Selector, "+
 		"selector: {matchLabels: {open: x}}}}")
 	redirect := route("up", "name: edge, sectionName: http",
@@ -102,6 +103,10 @@ func TestGatewaysInManifests(t *testing.T) {
 			[]string{"1 broken", ":9: BackendTLSPolicy default/p: it is not accepted", "set sectionName to the name"}},
 		{"a BackendTLSPolicy whose ConfigMap is not in the files", edge + shop + backendTLS("",
 			`caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}]`), all, []string{"0 broken, 0 doubtful"}},
+		{"parameters that are not in the files", tuned + shop, all,
+			[]string{"0 broken", "ConfigMap default/tuning: it is not"}},
+		{"parameters with a wrong version of TLS", tuned + shop + "---\n{apiVersion: v1, kind: ConfigMap, " +
+			"metadata: {name: tuning}, data: {ssl-protocols: TLS13}}\n", http, []string{"refused: ", "ssl-protocols"}},
 		{"a Service beside a route for every host", edge + web + document(gatewayV1, "HTTPRoute", "shop",
 			"parentRefs: [{name: edge}]"), explain.Query{To: "http://web/"}, []string{"delivered: to 10.244."}},
 	} {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"text/tabwriter"
 
 	"minato/internal/model"
@@ -16,6 +17,8 @@ type Gateway struct {
 	Gateway   string     `json:"gateway"`
 	Class     string     `json:"class"`
 	Listeners []Listener `json:"listeners"`
+	// Parameters are the keys in force, as "key=value".
+	Parameters []string `json:"parameters,omitempty"`
 }
 
 // Listener holds its rules in the order in which they are tried.
@@ -55,7 +58,7 @@ type Share struct {
 func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 	all := only == model.ServiceName{}
 	for g, listeners := range p.Gateways() {
-		row := Gateway{g.Ref.ObjectName.String(), g.Class, []Listener{}}
+		row := Gateway{g.Ref.ObjectName.String(), g.Class, []Listener{}, g.Parameters.Keys()}
 		for _, l := range listeners {
 			listener := Listener{Name: l.Ref.Name, Port: l.Port, Protocol: string(l.Protocol), Hostname: l.Hostname,
 				Rules: []GatewayRule{}}
@@ -107,6 +110,11 @@ func writeGateways(all []Gateway, w io.Writer) error {
 				fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s %s\n", g.Gateway, l.Name, cmp.Or(r.Host, l.Hostname, "(any)"), r.Match,
 					r.target, r.Kind, r.Route)
 			}
+		}
+	}
+	for _, g := range all {
+		if len(g.Parameters) > 0 {
+			fmt.Fprintf(t, "parameters of %s: %s\n", g.Gateway, strings.Join(g.Parameters, "; "))
 		}
 	}
 	return t.Flush()

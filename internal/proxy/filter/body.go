@@ -31,8 +31,8 @@ func takeBody(x *exchange) bool {
 		return false
 	}
 	silence := max(x.chain.Silence, x.pool.Upstream.Read) // who may answer late may be asked slowly
-	if x.class != nil && x.class.Connections.Body > 0 {
-		silence = x.class.Connections.Body
+	if x.settings != nil && x.settings.Connections.Body > 0 {
+		silence = x.settings.Connections.Body
 	}
 	if in.Length == message.Unknown || in.Length > smallBody {
 		if x.buffers() {

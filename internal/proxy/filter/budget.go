@@ -46,7 +46,10 @@ func claimRoom(x *exchange) bool {
 // holder says whom the request is for.
 func (x *exchange) holder() connlimit.Holder {
 	h := connlimit.Holder{Client: x.addr}
-	if slices.Contains(x.chain.Names.Addrs, x.addr) && x.in.Header.Get(passesHeader) != "" {
+	if x.gateway != nil && !x.chain.TrustsProxies() {
+		h.Client = x.in.Conn.Socket // the owner of a Gateway must not spend the share of another client
+	}
+	if slices.Contains(x.chain.Names.Addrs, h.Client) && x.in.Header.Get(passesHeader) != "" {
 		h.Client = netip.Addr{} // the proxy asks one of its own hosts, for all clients
 	}
 	if r := x.rule; r != nil {

@@ -10,14 +10,28 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// This file applies the settings of a class that was taken over.
+// This file applies the settings of a class that was taken over, and parameters.
 
-// enterClass sets the class of a request, which may be nil, and believes the headers that its ConfigMap names. If
+// enterClass sets the settings of a request, which may be nil, and believes the headers that their ConfigMap names. If
 // minato has been told which proxies to trust, that decides instead.
 func (x *exchange) enterClass(c *model.Controller) {
-	if x.class = c; c == nil || len(x.chain.TrustedProxies) > 0 {
-		return
+	if x.settings, x.class = c, nil; c.TakenOver() {
+		x.class = c
 	}
+	switch {
+	case c == nil || len(x.chain.TrustedProxies) > 0:
+	case x.class != nil:
+		x.believeAsNginx(c)
+	case c.Edge.Forwarded && model.Within(c.Edge.Trusted, x.addr):
+		x.believeForwarded(c.Edge.ForHeader, c.Edge.Trusted)
+		x.secure = x.scheme == "https"
+	case c.Edge.RealIP:
+		x.believeAddresses(c.Edge.ForHeader, c.Edge.Trusted)
+	}
+}
+
+// believeAsNginx takes scheme, host and port from any peer, and not only from the trusted ones.
+func (x *exchange) believeAsNginx(c *model.Controller) {
 	if conn := x.in.Conn; c.Edge.ProxyProtocol && conn.Balanced {
 		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
 		x.port, x.secure = strconv.Itoa(int(conn.LocalPort)), conn.TLS
@@ -109,10 +123,10 @@ func replace(h *message.Header, name, value string) {
 
 // setClassHeaders changes the headers of a response, before the rule does.
 func setClassHeaders(x *exchange) {
-	if x.class == nil {
+	if x.settings == nil {
 		return
 	}
-	all, h := &x.class.Headers, &x.response.Header
+	all, h := &x.settings.Headers, &x.response.Header
 	if x.source == fromBackend {
 		for _, name := range all.Hidden {
 			h.Del(name)
@@ -124,7 +138,7 @@ func setClassHeaders(x *exchange) {
 	for _, header := range all.Response {
 		replace(h, header.Name, x.expand(header.Value))
 	}
-	if x.rule == nil && x.secure && all.HSTS != "" {
+	if (x.rule == nil || x.class == nil) && x.secure && all.HSTS != "" { // otherwise the rule has it
 		h.Set("Strict-Transport-Security", all.HSTS)
 	}
 }

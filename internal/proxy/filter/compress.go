@@ -14,10 +14,10 @@ import (
 // compressBody compresses the response of a backend by the rules of nginx. As there, the answer to HEAD has the header
 // that GET would get.
 func compressBody(x *exchange) {
-	if x.class == nil || x.class.Compression == nil || !x.compressible() {
+	if x.settings == nil || x.settings.Compression == nil || !x.compressible() {
 		return
 	}
-	c, res, asked := x.class.Compression, &x.response, x.in.Header
+	c, res, asked := x.settings.Compression, &x.response, x.in.Header
 	brotli, gzip := covers(c.Brotli, res), covers(c.Gzip, res)
 	if (brotli || gzip) && !res.Header.Lists("Vary", "Accept-Encoding") {
 		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})

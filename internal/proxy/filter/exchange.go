@@ -36,7 +36,8 @@ type exchange struct {
 	path      table.Path  // in its normal form
 	rule      *table.Rule // nil until it is found
 	policy    *model.RoutePolicy
-	class     *model.Controller  // of the rule, or else of the port; nil unless that class was taken over
+	settings  *model.Controller  // of the rule, or else of the port; may be nil
+	class     *model.Controller  // the same, but nil unless they are those of a class that was taken over
 	share     *model.RoutePolicy // of the chosen backend; nil if it has none
 	onlyHTTPS bool
 	texts     model.Expansion

@@ -35,17 +35,17 @@ func identifyClient(x *exchange) bool {
 		x.scheme, x.port = "https", "443" // the load balancer has terminated TLS
 	}
 	if model.Within(c.TrustedProxies, x.addr) {
-		x.believeForwarded()
+		x.believeForwarded("X-Forwarded-For", c.TrustedProxies)
 	}
 	x.addr = x.addr.WithZone("") // no range contains an address with a zone
 	x.secure = x.scheme == "https"
 	return false
 }
 
-// believeForwarded reads the headers X-Forwarded-For, -Proto, -Host and -Port. Anybody but a trusted proxy can write
-// anything there.
-func (x *exchange) believeForwarded() {
-	x.believeAddresses("X-Forwarded-For", x.chain.TrustedProxies)
+// believeForwarded reads a header with addresses, and X-Forwarded-Proto, -Host and -Port. Anybody but a trusted proxy
+// can write anything there.
+func (x *exchange) believeForwarded(header string, trusted []netip.Prefix) {
+	x.believeAddresses(header, trusted)
 	switch strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")) {
 	case "http":
 		x.scheme, x.port = "http", "80"

@@ -45,7 +45,9 @@ func findRule(x *exchange) bool {
 // follow takes the policy of the rule that was found.
 func (x *exchange) follow(found table.Result) (answered bool) {
 	x.policy, x.onlyHTTPS = x.rule.Policy, found.RedirectsToHTTPS()
-	x.enterClass(x.rule.Controller)
+	if x.gateway == nil {
+		x.enterClass(x.rule.Controller)
+	}
 	return x.rule.Closed() &&
 		x.refuse(http.StatusServiceUnavailable, "This address asks for a protection that is not available here.")
 }
@@ -58,6 +60,7 @@ func findRoute(x *exchange) bool {
 		x.response.Last = true
 		return x.refuse(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
 	}
+	x.enterClass(port.Controller)
 	q := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.Hostname(x.in.Host), Path: x.path}
 	found := plan.Lookup(q, x.variable)
 	if found.Misdirected {
@@ -80,6 +83,9 @@ func PortOf(plan *route.Plan, at *message.GatewayPort, secure bool) *table.Port 
 // admits reports whether a listener, which may be nil, would still accept the handshake of a connection.
 func admits(l *table.Listener, conn *message.Conn) bool {
 	if l == nil || !l.Of.Valid || l.TakesStreams() {
+		return false
+	}
+	if s := conn.Session; !l.Of.Handshake.Accepts(s.Version, s.Suite, s.Curve) {
 		return false
 	}
 	v := l.Of.Clients

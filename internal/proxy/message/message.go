@@ -87,6 +87,7 @@ const (
 
 // Conn describes the connection of a client.
 type Conn struct {
+	Socket     netip.Addr // of the other end of the socket, which no header can change
 	Peer       netip.Addr // after the PROXY protocol
 	PeerText   string     // the same
 	PeerPort   uint16     // from which it has connected

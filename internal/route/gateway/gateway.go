@@ -87,7 +87,8 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 
 // sameForRules reports whether the rules of a Gateway's routes stay as they are.
 func sameForRules(old, now *model.Gateway) bool {
-	return old.ClientCertificate == now.ClientCertificate
+	return old.ClientCertificate == now.ClientCertificate &&
+		old.Parameters.BackendTimeouts() == now.Parameters.BackendTimeouts()
 }
 
 // addRoutesOf adds the routes that have rules in a Gateway.
@@ -127,7 +128,8 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 			continue
 		}
 		name := portName{now.Ref.ObjectName, p.Number}
-		port := &table.Port{Number: p.Target, Owner: name.gateway, Public: p.Number, TLS: true} // see Uncertified
+		port := &table.Port{Number: p.Target, Owner: name.gateway, Public: p.Number, Controller: now.Parameters,
+			TLS: true} // see Uncertified
 		for _, l := range listeners {
 			if l.Port == p.Number && l.Protocol.Proxied() && l.Valid {
 				c.addListener(port, l)

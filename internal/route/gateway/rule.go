@@ -22,9 +22,10 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 		if rule.Problem != "" {
 			base.Policy, base.Backends = noPolicy, []table.Backend{{Weight: 1, Source: r.Ref, Status: invalid}}
 		} else {
-			base.Backends, base.Mirrors = backends(r.Ref, rule.Backends, g), mirrors(rule.Mirrors, g)
+			to := upstreamOf(g, rule.Policy)
+			base.Backends, base.Mirrors = backends(r.Ref, rule.Backends, to), mirrors(rule.Mirrors, to)
 			if rule.Auth != nil {
-				base.AuthPool = new(pool(*rule.Auth, g))
+				base.AuthPool = new(pool(*rule.Auth, to))
 			}
 		}
 		base.AnswerProtects = base.Policy.Redirect == nil &&
@@ -57,29 +58,42 @@ func onlyGRPC(r table.Rule) *table.Rule {
 	return &r
 }
 
-func backends(source model.ObjectRef, given []model.RouteBackend, g *model.Gateway) []table.Backend {
+func backends(source model.ObjectRef, given []model.RouteBackend, to model.Upstream) []table.Backend {
 	all := make([]table.Backend, len(given))
 	for i, b := range given {
 		if all[i] = (table.Backend{Weight: b.Weight, Source: source, Status: invalid}); b.Problem == nil {
-			all[i].Pool, all[i].Policy, all[i].Status = pool(b, g), b.Policy, 0
+			all[i].Pool, all[i].Policy, all[i].Status = pool(b, to), b.Policy, 0
 		}
 	}
 	return all
 }
 
 // mirrors leaves out those whose backends are invalid, as the Gateway API demands.
-func mirrors(given []model.RouteMirror, g *model.Gateway) (all []table.Mirror) {
+func mirrors(given []model.RouteMirror, to model.Upstream) (all []table.Mirror) {
 	for _, m := range given {
 		if m.Backend.Problem == nil {
-			all = append(all, table.Mirror{Pool: pool(m.Backend, g), Weight: m.Weight, Total: m.Total})
+			all = append(all, table.Mirror{Pool: pool(m.Backend, to), Weight: m.Weight, Total: m.Total})
 		}
 	}
 	return all
 }
 
-func pool(b model.RouteBackend, g *model.Gateway) table.PoolName {
-	if b.Upstream.Protocol.TLS() && g != nil {
-		b.Upstream.Client = g.ClientCertificate
+// upstreamOf returns what a Gateway, which may be nil, adds to the backends of a rule. The timeouts of the rule come
+// before those of the parameters.
+func upstreamOf(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
+	if g == nil {
+		return u
+	}
+	if u = g.Parameters.BackendTimeouts(); rule.Timeout+rule.AttemptTimeout > 0 {
+		u.Read, u.Send = 0, 0
+	}
+	u.Client = g.ClientCertificate
+	return u
+}
+
+func pool(b model.RouteBackend, to model.Upstream) table.PoolName {
+	if b.Upstream = b.Upstream.OrTimeouts(to); b.Upstream.Protocol.TLS() {
+		b.Upstream.Client = to.Client
 	}
 	return table.PoolName{Service: b.Service, Port: b.Port, Upstream: b.Upstream}
 }

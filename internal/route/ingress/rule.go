@@ -134,7 +134,7 @@ func (r *rule) finish(host string) *table.Rule {
 	default:
 		out.CookiePath = r.Written
 	}
-	if c := r.of.Controller; c != nil {
+	if c := r.of.Settings(); c != nil {
 		out.Blocks, out.Controller = c.Blocks, c
 	}
 	return &out

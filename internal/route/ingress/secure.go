@@ -16,7 +16,7 @@ func (h *host) addSecurity(all []*model.Ingress) {
 	if oldest < 0 || !h.ruled {
 		return
 	}
-	t := model.HostTLS{Class: all[oldest].Controller}
+	t := model.HostTLS{Class: all[oldest].Settings()}
 	if h.security != nil { // an alias has that of its host
 		t = *h.security
 	}

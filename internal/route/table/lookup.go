@@ -107,7 +107,7 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 // to a regular expression, and to a path that is as long. It takes nothing from a class that was not taken over.
 func (p *Port) answersProbe(q Request, r *Rule) bool {
 	return p.Health != nil && p.Health.MatchesPath(q.Path.Match) && !p.Serves(q.Host) &&
-		(r == nil || r.Controller != nil && r.Type != model.PathRegex && len(r.Path) < len(p.Health.Path))
+		(r == nil || r.Controller.TakenOver() && r.Type != model.PathRegex && len(r.Path) < len(p.Health.Path))
 }
 
 // TakesStreams reports whether the listener gives whole TLS connections to backends, and reads no requests.

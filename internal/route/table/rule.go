@@ -31,7 +31,7 @@ type Rule struct {
 	Blocks         []model.HeaderBlock // requests that match any of them get error 403
 
 	Policy *model.RoutePolicy // never nil; rules share it
-	// Controller has the settings of the class of Source, if that class was taken over; nil otherwise.
+	// Controller has the settings of the class of Source, if that was taken over or has parameters; nil otherwise.
 	Controller *model.Controller
 	// Rewrite is the path for the backend, with the groups of Regexp; empty: as requested. Policy.Rewrite only says what
 	// Source has asked for.

@@ -71,8 +71,8 @@ type Port struct {
 	Public    uint16
 	TLS       bool
 	Listeners Hosts[*Listener]
-	// Controller has the settings for connections, and for requests without a rule. It is nil unless the port belongs to a
-	// class that was taken over.
+	// Controller has the settings for connections, and for requests without a rule. At the port of a Gateway, they count
+	// for all requests. It is nil unless the port belongs to a class that was taken over, or has parameters.
 	Controller *model.Controller
 	Fallback   *Rule // for the requests that match no other one; nil: they get error 404
 	Health     *Rule // answers the probes of load balancers, which name no host; may be nil

@@ -11,6 +11,7 @@
 //	graph.go      finds what a change makes stale, and joins it again
 //	reference.go  looks up grants, certificates and CAs
 //	gateway.go    joins classes, Gateways and ListenerSets
+//	parameters.go looks up their parameters, and says who may set which key
 //	listener.go   judges a listener, and conflict.go the listeners of a Gateway together
 //	port.go       gives a Gateway its ports
 //	attach.go     attaches a route to its parents

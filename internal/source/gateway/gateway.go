@@ -21,11 +21,8 @@ func (j *join) commitClass(exists bool) {
 		c = &model.GatewayClass{Object: j.spec.Object, Controller: string(j.class.ControllerName),
 			Used: len(j.graph.members[gateways]) > 0}
 		c.Served = c.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
-		if c.Served && j.class.ParametersRef != nil {
-			c.Conditions = model.Conditions{j.condition(model.Accepted, false,
-				string(v1.GatewayClassReasonInvalidParameters), "minato's classes have no parameters; remove parametersRef")}
-		} else if c.Served {
-			c.Conditions = model.Conditions{j.accepted()}
+		if c.Served {
+			c.Conditions = j.classConditions()
 		}
 	}
 	var changed bool
@@ -132,6 +129,11 @@ func (j *join) joinGateway() *model.Gateway {
 	for _, l := range all[1:] {
 		g.Sets = append(g.Sets, l.listenerSet(refusal))
 	}
+	if g.Parameters != nil {
+		for _, l := range g.AllListeners() {
+			l.Handshake = g.Parameters.TLS.Handshake
+		}
+	}
 	g.Conditions = j.gatewayConditions(g, own, refusal)
 	j.graph.assign(j.vertex, append(groups, j.joinPorts(g)...)...)
 	return g
@@ -153,7 +155,7 @@ func unserved(g *model.Gateway) string {
 	return fmt.Sprintf("%s has the class %s, which belongs to %s", g.Ref, g.Class, g.Controller)
 }
 
-// readSettings reads the addresses and the infrastructure. It returns why the whole Gateway is refused, if it is.
+// readSettings reads addresses, infrastructure and parameters. It returns why the whole Gateway is refused, if it is.
 func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *problem {
 	var all problems
 	infrastructure := ptr.Deref(j.gateway.Infrastructure, v1.GatewayInfrastructure{})
@@ -171,9 +173,8 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 				"address %q of type %s is not supported; give an IP address, or none", api.Value, kind))
 		}
 	}
-	if p := infrastructure.ParametersRef; p != nil {
-		all.add(problemf(v1.GatewayReasonInvalidParameters, "minato does not read %s %s; remove "+
-			"infrastructure.parametersRef", qualified(string(p.Group), string(p.Kind)), p.Name))
+	if !j.foreign {
+		all = append(all, j.readParameters(g, infrastructure.ParametersRef)...)
 	}
 	if class != nil && class.Served && !class.Conditions.Is(model.Accepted) {
 		all.add(problemf(v1.GatewayReasonInvalidParameters, "GatewayClass %s is not accepted", g.Class))
@@ -247,7 +248,7 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 			unresolved.add(problemf(v1.GatewayReasonListenersNotResolved, "listener %s: %s", l.Ref.Name, l.unresolved))
 		}
 	}
-	all := model.Conditions{accepted, j.resolved(unresolved)}
+	all := model.Conditions{j.reportKeys(accepted, g.Parameters), j.resolved(unresolved)}
 	if !accepted.True {
 		all = append(all, j.condition(model.Programmed, false, string(v1.GatewayReasonInvalid), accepted.Message))
 	}

@@ -9,6 +9,7 @@ import (
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
+	"minato/internal/source/nginx"
 	"minato/internal/sys/guard"
 )
 
@@ -28,6 +29,7 @@ type Cluster struct {
 	Certificate func(secret model.ObjectName) (c *model.Certificate, problem string)
 	CAs         func(configMap model.ObjectName) (der [][]byte, problem string)
 	Labels      func(namespace string) map[string]string
+	Parameters  func(configMap model.ObjectName) (_ nginx.ParameterMap, read bool)
 
 	Class string // the only one of minato's classes that is served; empty: all are
 	// AdoptAll serves every Gateway, and takes missing certificates and CAs for valid. It is for reading clusters and

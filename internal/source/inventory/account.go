@@ -20,12 +20,14 @@ type account struct {
 	namespaces []string // that are tried if a list of the whole cluster is refused
 	usesBGP    func() bool
 
-	mu     sync.Mutex          // guards partly while objects arrive
-	partly map[string][]string // the resources that were refused, each with the namespaces in which it was read
+	mu     sync.Mutex                // guards all below while objects arrive
+	partly map[string][]string       // the resources that were refused, each with the namespaces in which it was read
+	hidden map[model.ObjectName]bool // the ConfigMaps that were refused
 }
 
 func newAccount(ctx context.Context, api source.Reader, namespaces []string) *account {
 	return &account{api: api, namespaces: namespaces, partly: map[string][]string{},
+		hidden: map[model.ObjectName]bool{},
 		usesBGP: sync.OnceValue(func() (uses bool) {
 			err := api.Each(ctx, source.BGPKinds()[0].Kind, source.Query{}, func(source.Object) { uses = true })
 			return uses || err != nil && !source.IsUnread(err)
@@ -81,6 +83,9 @@ func (a *account) configMaps(ctx context.Context, q source.Query, yield func(sou
 	case !source.IsUnread(err):
 		return err
 	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.hidden[model.ObjectName{Namespace: q.Namespace, Name: q.Name}] = true
 	return nil
 }
 
@@ -103,7 +108,11 @@ func (a *account) seesServices(namespace string) bool {
 
 // unseen is an Unseen.
 func (a *account) unseen(o model.ObjectRef) string {
-	if a.sees(cmp.Or(resourceOf(o.Kind), source.NamespaceKind.Resource), o.Namespace) {
+	seen := a.sees(cmp.Or(resourceOf(o.Kind), source.NamespaceKind.Resource), o.Namespace)
+	if o.Kind == source.ConfigMapKind.Name {
+		seen = !a.hidden[o.ObjectName]
+	}
+	if seen {
 		return ""
 	}
 	return "this account may not read it"

@@ -29,7 +29,8 @@ func IsGatewayResource(resource string) bool {
 }
 
 // Unseen says why an object may exist although it was not read. It returns "" if its absence is certain, or looks like
-// a mistake. It is asked about Namespaces and the kinds of the Gateway API; a ReferenceGrant has no name.
+// a mistake. It is asked about Namespaces, the kinds of the Gateway API, and ConfigMaps with parameters. A
+// ReferenceGrant has no name.
 type Unseen func(model.ObjectRef) (why string)
 
 // node is a part of an object of the Gateway API. The routes of five kinds and four versions have the same fields.

@@ -74,6 +74,7 @@ type collection struct {
 	namespaces    map[string]source.Namespace
 	ingresses     []*networkingv1.Ingress
 	nginx         map[string]*source.ClassObject // the classes of ingress-nginx
+	parametrized  []*networkingv1.IngressClass   // those of minato that have parameters
 	gateways      gatewayAPI
 	poolNamespace string // empty if there is no IPAddressPool
 }
@@ -105,6 +106,7 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 			amend(b)
 			c.setIngresses(b)
 			b.GatewayAPI.Replace(c.gateways.complete(c.namespaces))
+			c.setParameters(ctx, b)
 			b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))
 			b.LoadBalancing.PoolNamespace = c.poolNamespace
 		}})

@@ -17,6 +17,8 @@ func (c *collection) addClass(o *networkingv1.IngressClass) {
 		Default: o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"}
 	if strings.Contains(o.Spec.Controller+" "+o.Labels["app.kubernetes.io/name"], "ingress-nginx") {
 		c.nginx[o.Name] = source.IngressClass(o)
+	} else if o.Spec.Controller == source.IngressController && o.Spec.Parameters != nil {
+		c.parametrized = append(c.parametrized, o)
 	}
 }
 

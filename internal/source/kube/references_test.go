@@ -3,9 +3,11 @@ package kube
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -66,6 +68,33 @@ func TestOnlyNamedObjectsAreRead(t *testing.T) {
 		if a.GetResource().Resource == "configmaps" && !strings.HasPrefix(fields, "metadata.name=") {
 			t.Errorf("%s of configmaps with %q", a.GetVerb(), fields)
 		}
+	}
+}
+
+func TestIngressesFollowTheParametersOfTheirClass(t *testing.T) {
+	tuned, other := class.DeepCopy(), site.DeepCopy()
+	tuned.Spec.Parameters = &networkingv1.IngressClassParametersReference{Kind: "ConfigMap", Name: "p",
+		Scope: new("Namespace"), Namespace: new("admin")}
+	other.Annotations = map[string]string{nginx.Prefix + "proxy-read-timeout": "9"}
+	client := fake.NewClientset(node1, namespace, tuned, other)
+	b := start(t, client)
+	ingress := func(s *model.Snapshot) *model.Ingress { return s.Ingress(source.NameOf(site)) }
+	eventually(t, b, "closed without the ConfigMap",
+		func(s *model.Snapshot) bool { return s.IngressesKnown && ingress(s).Protection.Wanted() })
+	watches := func(a clienttesting.Action) bool { return a.GetVerb() == "watch" && a.GetNamespace() == "admin" }
+	for !slices.ContainsFunc(client.Actions(), watches) { // the fake API may lose what is created before that
+		time.Sleep(time.Millisecond)
+	}
+	if _, err := client.CoreV1().ConfigMaps("admin").Create(t.Context(), &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "admin", Name: "p"},
+		Data:       map[string]string{"proxy-read-timeout": "5", "proxy-send-timeout": "5", "use-gzpi": "true"},
+	}, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, b, "open with it", func(s *model.Snapshot) bool { return !ingress(s).Protection.Wanted() })
+	i := ingress(b.Current())
+	if u := i.Policy.Upstream; u.Read.Seconds() != 9 || u.Send.Seconds() != 5 || !i.Findings.Has(model.SettingIgnored) {
+		t.Errorf("got %+v and %v, want the annotation before the key, and the typo reported", u, i.Findings)
 	}
 }
 

@@ -13,6 +13,7 @@
 //	users.go      files of passwords (descrypt.go)
 //	snippet.go    snippets: their blocks (compile.go), steps (steps.go) and settings (directives.go)
 //	configmap.go  the keys of its ConfigMap that protect all Ingresses
+//	parameters.go some of these keys as parameters of minato's own classes and Gateways
 //	restrict.go   the keys that limit annotations
 //	text.go       text with variables
 package nginx

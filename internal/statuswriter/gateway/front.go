@@ -78,7 +78,8 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 	case len(g.Ports) > 0:
 	case have == nil:
 		return nil
-	case accepted.True, accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid), len(have.SourceRanges) > 0:
+	case accepted.True, accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid), len(have.SourceRanges) > 0,
+		g.Parameters != nil: // a typo in a ConfigMap must not cost the address
 		// The Service keeps its address and what the user has added, but leads nowhere.
 		return fs.writer.WriteSlices(ctx, have, nil)
 	default:

@@ -170,7 +170,7 @@ func parse(text string) *unstructured.Unstructured {
 // object reads "Kind/name".
 func object(ref string) *unstructured.Unstructured {
 	u := parse(fmt.Sprintf("{kind: %s, metadata: {name: %s}}", path.Dir(ref), path.Base(ref)))
-	if u.GetKind() == "Service" {
+	if u.GetKind() == "Service" || u.GetKind() == "ConfigMap" {
 		u.SetAPIVersion("v1")
 	} else if u.GetKind() == "EndpointSlice" {
 		u.SetAPIVersion("discovery.k8s.io/v1")

@@ -19,7 +19,7 @@ func TestWriterWithAProxyOnEachNode(t *testing.T) {
 	w.create(webService)
 	stop := w.startWriter(w.server.Privileged(), Config{})
 	for _, step := range []func(*world){firstGateway, routes, listenerSets, policies, streams, foreignEdits, addresses,
-		takenName, endOfFronts} {
+		takenName, parameters, endOfFronts} {
 		step(w)
 	}
 
@@ -199,6 +199,31 @@ func takenName(w *world) {
 	w.patch("Gateway/late", "{spec: {addresses: null}}")
 	w.delete("Service/" + frontName("late"))
 	w.expect(w.status("Gateway/late"), "own["+working)
+}
+
+// parameters follows a ConfigMap through the real watch. The Service, and with it the address, outlasts all mistakes.
+func parameters(w *world) {
+	w.create(gatewayYAML("tuned", http80), "{apiVersion: v1, kind: ConfigMap, metadata: {name: p}}")
+	w.expect(w.status("Gateway/tuned"), "own["+working)
+	before, _ := get[corev1.Service](w, "Service/"+frontName("tuned"))
+	w.takeWrites()
+	w.patch("Gateway/tuned", "{spec: {infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: p}}}}")
+	w.expect(w.status("Gateway/tuned"), "own["+working, "!@")
+	if writes := strings.Join(w.takeWrites(), ", "); strings.Contains(writes, "endpointslices/"+frontName("tuned")) {
+		w.t.Errorf("the Gateway has stopped while its ConfigMap was read: %q", writes)
+	}
+	w.patch("ConfigMap/p", "{data: {ssl-protocols: TLS13}}")
+	w.expect(w.status("Gateway/tuned"), "Accepted=False/InvalidParameters")
+	w.patch("ConfigMap/p", "{data: {ssl-protocols: TLSv1.3}}")
+	w.expect(w.status("Gateway/tuned"), "own["+working)
+	w.delete("ConfigMap/p")
+	w.expect(w.status("Gateway/tuned"), "Accepted=False/InvalidParameters")
+	w.expect(w.front("tuned"), "exists=true", "slices=0")
+	if after, _ := get[corev1.Service](w, "Service/"+frontName("tuned")); after.UID != before.UID {
+		w.t.Error("the Service was made anew")
+	}
+	w.delete("Gateway/tuned")
+	w.expect(w.front("tuned"), "exists=false")
 }
 
 func endOfFronts(w *world) {

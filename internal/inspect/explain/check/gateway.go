@@ -54,6 +54,11 @@ func (c gatewayCheck) gateway(g *model.Gateway) {
 		c.found(model.AddressMissing, severityOf(a.Own(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses",
 			"it has no address: "+why, advice...)
 	}
+	if g.Parameters != nil {
+		for _, f := range g.Parameters.Findings {
+			c.found(f.Code, Note, g.Ref.Kind, g.Ref.ObjectName, "spec.infrastructure.parametersRef", f.Text)
+		}
+	}
 	if s := c.Snapshot.Service(model.FrontOf(g.Ref.ObjectName)); s != nil && a.Own(g) && !c.Planned &&
 		slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied }) &&
 		!s.HasReadyBackend() {

@@ -85,7 +85,8 @@ func (t request) admitted(rule *table.Rule) {
 		d.Cause += "; the proxy sees this address, since the client's is " + why
 		d.Cure = "keep the client's address with externalTrafficPolicy: Local, or " + d.Cure
 	}
-	if rule.Controller != nil { // it may take the address from a header
+	if c := rule.Controller; c.TakenOver() || c != nil && (c.Edge.RealIP || c.Edge.ProxyProtocol) {
+		// It may take the address from a header.
 		r.Suspect(d.Cause, d.Cure)
 		return
 	}

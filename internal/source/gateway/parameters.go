@@ -1,0 +1,113 @@
+package gateway
+
+import (
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/utils/ptr"
+	v1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"minato/internal/model"
+	"minato/internal/source/nginx"
+)
+
+// parameters collects the ConfigMaps of a class and of a Gateway.
+type parameters struct {
+	maps    []nginx.ParameterMap
+	unread  bool     // one of them has been asked for, and the answer is still missing
+	invalid problems // references that name no ConfigMap
+}
+
+// add looks up the target of a parametersRef, and returns it for further settings; nil if it cannot be a ConfigMap.
+func (p *parameters) add(j *join, to model.ObjectRef) *nginx.ParameterMap {
+	if to.Kind != KindConfigMap || len(validation.IsDNS1123Label(to.Namespace))+
+		len(validation.IsDNS1123Subdomain(to.Name)) > 0 {
+		p.invalid.add(problemf(v1.GatewayReasonInvalidParameters, "minato does not read %s; let parametersRef name a "+
+			`ConfigMap, with the group "" and, in a GatewayClass, with its namespace`, to))
+		return nil
+	}
+	j.read(to)
+	m, read := j.Parameters(to.ObjectName)
+	p.maps, p.unread = append(p.maps, m), p.unread || !read
+	return &p.maps[len(p.maps)-1]
+}
+
+// classParameters looks up those of a class, which may be nil.
+func (j *join) classParameters(class *vertex) (p parameters) {
+	if class != nil && class.class.ParametersRef != nil {
+		api := class.class.ParametersRef
+		p.add(j, named(qualified(string(api.Group), string(api.Kind)), text(api.Namespace, ""), string(api.Name)))
+	}
+	return p
+}
+
+// read returns the settings, or nil without any ConfigMap, and why their owner is refused.
+func (p *parameters) read() (*model.Controller, problems) {
+	if len(p.maps) == 0 {
+		return nil, p.invalid
+	}
+	c, all := nginx.ReadParameters(p.maps...), p.invalid
+	if len(c.Unprotected) > 0 {
+		all.add(problemf(v1.GatewayReasonInvalidParameters, "its parameters cannot be used: %s",
+			strings.Join(c.Unprotected, ", ")))
+	}
+	return c, all
+}
+
+// classConditions judges the parameters of a served class. While they are not read, its last verdict stays.
+func (j *join) classConditions() model.Conditions {
+	p := j.classParameters(j.vertex)
+	if old, _ := j.out.Classes.Get(j.Ref.Name); p.unread && old != nil && old.Served {
+		return old.Conditions
+	}
+	c, refused := p.read()
+	if len(refused) > 0 {
+		return model.Conditions{j.condition(model.Accepted, false, string(v1.GatewayClassReasonInvalidParameters),
+			refused.String())}
+	}
+	return model.Conditions{j.reportKeys(j.accepted(), c)}
+}
+
+// reportKeys adds the keys that do not work as they are written to the message of a condition. c may be nil.
+func (j *join) reportKeys(to model.Condition, c *model.Controller) model.Condition {
+	if c == nil {
+		return to
+	}
+	texts := append([]string{to.Message}, c.Findings.Texts()...)
+	return j.condition(to.Type, to.True, to.Reason, strings.Join(texts, "; "))
+}
+
+// readParameters gives a Gateway its settings, and returns why it is refused.
+func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference) (refused problems) {
+	p := j.classParameters(j.lookup(named(model.KindGatewayClass, "", g.Class)))
+	// Whoever writes ConfigMaps beside that of the class is the administrator.
+	tenant := len(p.maps) == 0 || p.maps[0].Name.Namespace != j.Ref.Namespace
+	if api != nil {
+		to := named(qualified(string(api.Group), string(api.Kind)), j.Ref.Namespace, api.Name)
+		if m := p.add(j, to); m != nil && tenant {
+			if m.Tenant = true; j.takesOthers() {
+				m.Barred = append(m.Barred, nginx.Barred{Keys: nginx.TrustKeys, Why: "the Gateway is open to other " +
+					"namespaces, whose backends rely on the client's address; set it in the parameters of the GatewayClass"})
+			}
+		}
+	}
+	// A Gateway that serves must not stop for the moment between a new parametersRef and its ConfigMap.
+	if old := j.out.Gateway(j.Ref.ObjectName); p.unread && old != nil && old.UID == g.UID &&
+		old.Conditions.Is(model.Accepted) {
+		g.Parameters = old.Parameters
+		return p.invalid
+	}
+	g.Parameters, refused = p.read()
+	return refused
+}
+
+// takesOthers reports whether routes of other namespaces may attach to the Gateway. A ListenerSet can let in any.
+func (j *join) takesOthers() bool {
+	sets := ptr.Deref(ptr.Deref(j.gateway.AllowedListeners, v1.AllowedListeners{}).Namespaces, v1.ListenerNamespaces{})
+	return ptr.Deref(sets.From, v1.NamespacesFromNone) != v1.NamespacesFromNone ||
+		slices.ContainsFunc(j.gateway.Listeners, func(l v1.Listener) bool {
+			routes := ptr.Deref(ptr.Deref(l.AllowedRoutes, v1.AllowedRoutes{}).Namespaces, v1.RouteNamespaces{})
+			return ptr.Deref(routes.From, v1.NamespacesFromSame) != v1.NamespacesFromSame
+		})
+}

@@ -1,0 +1,131 @@
+package gateway_test
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"minato/internal/model"
+	"minato/internal/source"
+)
+
+const (
+	ownParameters = "infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: p}}"
+	openToAll     = "{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}"
+	trust         = "use-forwarded-headers: 'true', proxy-real-ip-cidr: 10.0.0.0/8"
+)
+
+func configMap(name, data string) string { return core("ConfigMap", name, "data: {"+data+"}") }
+
+// classWith is the class with the ConfigMap admin/defaults.
+func classWith(data string) string {
+	return object("GatewayClass", "minato", "controllerName: "+model.GatewayController+
+		", parametersRef: {group: '', kind: ConfigMap, namespace: admin, name: defaults}") +
+		"\n---\n" + configMap("admin/defaults", data)
+}
+
+func gatewayIn(s *model.Snapshot, namespace string) *model.Gateway {
+	return s.GatewayAPI.Gateway(model.ObjectName{Namespace: namespace, Name: "edge"})
+}
+
+func TestWhoMaySetWhichParameter(t *testing.T) {
+	for _, c := range []struct {
+		name, class, namespace, spec, own string
+		keys, message                     string
+	}{
+		{"the class has defaults", classWith("keep-alive: '300', use-gzip: 'true'"), "a", http, "use-gzip: 'false'",
+			"keep-alive=300 use-gzip=false", ""},
+		{"a Gateway lowers a limit", class, "a", http, "keep-alive: '5'", "keep-alive=5", ""},
+		{"but does not raise it", class, "a", http, "keep-alive: '76', gzip-level: '9'", "", "from 1 to 75"},
+		{"unless the class has", classWith("keep-alive: '300'"), "a", http, "keep-alive: '200'", "keep-alive=200", ""},
+		{"an empty value does not undo a limit", classWith("client-body-timeout: '5'"), "a", http,
+			"client-body-timeout: ''", "client-body-timeout=5", "from 1 to 5"},
+		{"a Gateway trusts proxies for its own routes", class, "a", http, trust,
+			"proxy-real-ip-cidr=10.0.0.0/8 use-forwarded-headers=true", ""},
+		{"but not for those of others", class, "a", openToAll, trust, "", "open to other namespaces"},
+		{"nor for their ListenerSets", class, "a", http + "], " + anySets + ", addresses: [", trust, "",
+			"open to other namespaces"},
+		{"nor with another header", classWith(trust), "a", openToAll, "forwarded-for-header: X-Mine",
+			"proxy-real-ip-cidr=10.0.0.0/8 use-forwarded-headers=true", "open to other namespaces"},
+		{"beside the ConfigMap of the class, all is allowed", classWith(""), "admin", openToAll,
+			trust + ", keep-alive: '300'", "keep-alive=300 proxy-real-ip-cidr=10.0.0.0/8 use-forwarded-headers=true", ""},
+		{"an unknown key is reported", class, "a", http, "use-gzpi: 'true', add-headers: b/secret", "",
+			"key use-gzpi of ConfigMap a/p has no effect"},
+		{"and so is a wrong value", class, "a", http, "use-gzip: sure", "use-gzip=sure", `write "true" or "false"`},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			g := gatewayIn(fill(t, source.NewBuilder(), c.class, gateway(c.namespace+"/edge", c.spec, ownParameters),
+				configMap(c.namespace+"/p", c.own)), c.namespace)
+			accepted, _ := g.Conditions.Get(model.Accepted)
+			if got := strings.Join(g.Parameters.Keys(), " "); got != c.keys {
+				t.Errorf("the keys in force are %q, want %q", got, c.keys)
+			}
+			if !accepted.True || !strings.Contains(accepted.Message, c.message) ||
+				c.message == "" && len(g.Parameters.Findings) > 0 {
+				t.Errorf("got %v, want it accepted with %q", accepted, c.message)
+			}
+		})
+	}
+}
+
+func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
+	for _, data := range []string{"missing", "ssl-protocols: TLS1.3", "ssl-protocols: TLSv1.1", "ssl-protocol: TLSv1.3",
+		"ssl-ciphers: RC4", "ssl-ecdh-curve: X25519", "whitelist-source-range: 10.0.0.0/8", "global-auth-url: 'http://a'",
+		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {
+		own := configMap("a/p", data)
+		if data == "missing" {
+			own = configMap("a/other", "")
+		}
+		s := fill(t, source.NewBuilder(), class, gateway("a/edge", http, ownParameters), own,
+			gateway("b/edge", http, ownParameters), configMap("b/p", ""))
+		g := gatewayIn(s, "a")
+		if c, _ := g.Conditions.Get(model.Accepted); c.True || c.Reason != "InvalidParameters" || len(g.Ports) > 0 {
+			t.Errorf("%s: got %v with the ports %v", data, c, g.Ports)
+		}
+		if other := gatewayIn(s, "b"); !other.Conditions.Is(model.Accepted) {
+			t.Errorf("%s: the Gateway of another namespace has %v", data, other.Conditions)
+		}
+	}
+}
+
+func TestAClassWithUnusableParametersIsRefusedWithItsGateways(t *testing.T) {
+	for _, class := range []string{classWith("ssl-protocols: none"), strings.Split(classWith(""), "\n---\n")[0],
+		strings.Replace(classWith(""), "namespace: admin, name: defaults}", "name: defaults}", 1),
+		strings.Replace(classWith(""), "group: ''", "group: a.test", 1)} {
+		text := textOf(fill(t, source.NewBuilder(), class, gateway("edge", http)))
+		if strings.Count(text, "Accepted=False(InvalidParameters)") != 2 {
+			t.Errorf("with\n%s\ngot\n%s", class, text)
+		}
+	}
+}
+
+func TestEmptyParametersSwitchNothingOn(t *testing.T) {
+	got := *gatewayIn(fill(t, source.NewBuilder(), classWith(""), gateway("a/edge", http, ownParameters),
+		configMap("a/p", "")), "a").Parameters
+	got.Maps = nil
+	if want := (model.Controller{Parameters: new(model.Parameters), Placement: got.Placement}); !reflect.DeepEqual(got,
+		want) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestTheFlagsDecideWhichProxiesAreTrusted(t *testing.T) {
+	b := source.NewBuilder()
+	b.Update(func(b *source.Batch) { b.Policy.TrustsProxies = true })
+	g := gatewayIn(fill(t, b, classWith(trust), gateway("a/edge", http, ownParameters), configMap("a/p", trust)), "a")
+	if c, _ := g.Conditions.Get(model.Accepted); g.Parameters.Edge.RealIP || !strings.Contains(c.Message, "--trusted-") {
+		t.Errorf("got %+v and %v", g.Parameters.Edge, c)
+	}
+}
+
+func TestChangedParametersTouchOnlyTheirGateway(t *testing.T) {
+	b := source.NewBuilder()
+	with := func(data string) *model.Snapshot {
+		return fill(t, b, class, gateway("a/edge", http, ownParameters), configMap("a/p", data),
+			gateway("b/edge", http, ownParameters), configMap("b/p", "keep-alive: '9'"))
+	}
+	before, after := with(""), with("keep-alive: '5'")
+	if gatewayIn(before, "b") != gatewayIn(after, "b") || len(gatewayIn(after, "a").Parameters.Keys()) != 1 {
+		t.Errorf("before:\n%s\nafter:\n%s", textOf(before), textOf(after))
+	}
+}

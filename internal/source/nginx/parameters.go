@@ -1,0 +1,144 @@
+package nginx
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"minato/internal/model"
+)
+
+// The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx.
+const (
+	// TrustKeys say who may name the client.
+	TrustKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
+	// ConnectionKeys count before the proxy knows the host of a request.
+	ConnectionKeys = "client-header-timeout keep-alive use-proxy-protocol"
+
+	parameterKeys = TrustKeys + " " + ConnectionKeys + " client-body-timeout " +
+		"proxy-connect-timeout proxy-read-timeout proxy-send-timeout ssl-ciphers ssl-protocols " +
+		"hsts hsts-include-subdomains hsts-max-age hsts-preload " +
+		"use-gzip gzip-level gzip-min-length gzip-types enable-brotli brotli-level brotli-min-length brotli-types"
+)
+
+// ceilings are the defaults of the keys that spend connections and CPU time, which all Gateways share.
+var ceilings = map[string]int{"keep-alive": 75, "client-header-timeout": 60, "client-body-timeout": 60,
+	"gzip-level": 1, "brotli-level": 4}
+
+// ParameterMap is a ConfigMap that a class or a Gateway names as its parameters.
+type ParameterMap struct {
+	Name    model.ObjectName
+	Data    map[string]string
+	Problem string // why it has no data
+	// Tenant says that its writer is not the administrator, and may only lower the limits of the maps before it.
+	Tenant bool
+	Barred []Barred
+}
+
+// Barred are keys that have no effect in a ParameterMap.
+type Barred struct {
+	Keys string // with spaces between them
+	Why  string
+}
+
+// TrustByFlags bars the TrustKeys if the administrator has chosen the proxies in front for the whole process.
+var TrustByFlags = Barred{TrustKeys, "--trusted-proxies or --proxy-protocol is given, and decides instead"}
+
+// ReadParameters reads ConfigMaps whose keys override those of the ones before. It never fails: Unprotected of the
+// result says why nothing may be served, and Findings has the other keys that do not work as they are written.
+func ReadParameters(all ...ParameterMap) *model.Controller {
+	g := &Global{data: map[string]string{}}
+	for _, m := range all {
+		g.addParameters(m)
+	}
+	keys := &reader{configMap: "the parameters", annotations: map[string]string{},
+		Settings: Settings{Read: map[string]bool{}}}
+	p := new(model.Parameters)
+	for _, key := range slices.Sorted(maps.Keys(g.data)) {
+		keys.annotations[Prefix+key] = g.data[key]
+		p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
+	}
+	g.readEdge(keys)
+	g.readTLS(keys)
+	g.readConnections(keys)
+	g.readCompression(keys)
+	g.readHeaders(keys)
+	keys.backends()
+	p.Backends = p.Backends.OrTimeouts(keys.Policy.Upstream)
+
+	// The readers also fill in the defaults of ingress-nginx, so only these parts are taken.
+	c := &model.Controller{Parameters: p, Maps: g.Maps, Placement: model.AtOnlyAddress, Connections: g.Connections,
+		Compression: g.Compression, TLS: g.TLS}
+	if len(g.Forwarding) > 0 {
+		c.Edge = g.Edge
+	}
+	if keys.flag("hsts") {
+		c.Headers.HSTS = g.Headers.HSTS
+	}
+	c.Unprotected = append(g.Closed.All, g.unsafeParameters(keys)...)
+	c.Findings = slices.Clone(g.Findings)
+	c.Findings.Add(keys.Findings...)
+	return c
+}
+
+// addParameters takes the keys of a ConfigMap that its writer may set, and reports the others.
+func (g *Global) addParameters(m ParameterMap) {
+	if g.Maps = append(g.Maps, m.Name); m.Problem != "" {
+		g.Closed.All = append(g.Closed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
+	}
+	protecting := ReadConfigMap(m.Name, m.Data).Protecting
+	for _, key := range slices.Sorted(maps.Keys(m.Data)) {
+		switch why := g.whyUnused(m, key); {
+		case why == "":
+			g.data[key] = m.Data[key]
+		case slices.Contains(protecting, key), strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"):
+			g.Closed.All = append(g.Closed.All, fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
+				key, m.Name, why))
+		default:
+			g.Findings.Add(model.SettingIgnored.Findingf("key %s of ConfigMap %s has no effect, because %s", key, m.Name, why))
+		}
+	}
+}
+
+// whyUnused says why a key does not count; empty if it does.
+func (g *Global) whyUnused(m ParameterMap, key string) string {
+	if !listed(parameterKeys, key) {
+		return "parameters have no such key"
+	}
+	for _, b := range m.Barred {
+		if listed(b.Keys, key) {
+			return b.Why
+		}
+	}
+	number := func(text string) int {
+		n, _ := strconv.Atoi(strings.TrimSpace(text)) // 0 if it is not a number
+		return max(n, 0)
+	}
+	if usual, limited := ceilings[key]; limited && m.Tenant {
+		if n, most := number(m.Data[key]), cmp.Or(number(g.data[key]), usual); n < 1 || n > most {
+			return fmt.Sprintf("a Gateway may only choose from 1 to %d; its GatewayClass can allow more", most)
+		}
+	}
+	return ""
+}
+
+// unsafeParameters lists the values for which ingress-nginx falls back to something weaker than they ask for.
+func (g *Global) unsafeParameters(keys *reader) (all []string) {
+	versions := strings.ToLower(keys.text("ssl-protocols"))
+	if len(g.Closed.All) == 0 && versions != "" && !strings.Contains(versions, "tlsv1.2") &&
+		!strings.Contains(versions, "tlsv1.3") {
+		all = append(all, "ssl-protocols (it has neither TLSv1.2 nor TLSv1.3)")
+	}
+	if keys.text("ssl-ciphers") != "" && g.TLS.Suites == 0 {
+		all = append(all, "ssl-ciphers (it has no cipher of TLS 1.2 that minato supports)")
+	}
+	if len(g.Forwarding) > 0 && (keys.text("proxy-real-ip-cidr") == "" || len(g.Edge.Trusted) == 0 ||
+		len(g.Closed.Lists) > 0) {
+		all = append(all, fmt.Sprintf("%s (it needs proxy-real-ip-cidr with the ranges of the proxies in front, such as "+
+			"192.0.2.0/24)", g.Forwarding[0]))
+	}
+	return all
+}

@@ -1,0 +1,127 @@
+package source
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/model"
+	"minato/internal/source/nginx"
+)
+
+// This file reads spec.parameters of minato's own IngressClasses.
+
+// ParametersOf returns the object that an IngressClass names as its parameters; zero if it names none.
+func ParametersOf(o *networkingv1.IngressClass) model.ObjectRef {
+	p := o.Spec.Parameters
+	if p == nil {
+		return model.ObjectRef{}
+	}
+	return model.ObjectRef{Kind: strings.TrimSuffix(p.Kind+"."+ptr.Deref(p.APIGroup, ""), "."),
+		ObjectName: model.ObjectName{Namespace: ptr.Deref(p.Namespace, ""), Name: p.Name}}
+}
+
+// parameterMap returns a ConfigMap with parameters, or with the problem that it has none.
+func (p Policy) parameterMap(name model.ObjectName, data map[string]string, problem string) nginx.ParameterMap {
+	m := nginx.ParameterMap{Name: name, Data: data, Problem: problem}
+	if p.TrustsProxies {
+		m.Barred = []nginx.Barred{nginx.TrustByFlags}
+	}
+	return m
+}
+
+// renewParameters reads the parameters of the served classes again, and returns the classes whose settings differ.
+func (w *world) renewParameters() (changed []model.ObjectName) {
+	before := w.parameters
+	w.parameters = map[string]*model.Controller{}
+	for name, c := range w.IngressClasses.known {
+		if !c.Served || !w.Policy.serves(c.Name) {
+			continue
+		}
+		old, served := before[c.Name]
+		if w.parameters[c.Name] = old; c.parameters.Kind == ConfigMapKind.Name && served && w.unreadMap(c.parameters) {
+			// The Ingresses must not close for the moment between new parameters and their ConfigMap.
+			kept := *cmp.Or(old, w.readParameters(&ClassObject{Name: c.Name}))
+			kept.Maps = []model.ObjectName{c.parameters.ObjectName}
+			w.parameters[c.Name] = &kept
+		} else if c.parameters == (model.ObjectRef{}) {
+			w.parameters[c.Name] = nil
+		} else {
+			w.parameters[c.Name] = w.readParameters(c)
+		}
+		if reflect.DeepEqual(old, w.parameters[c.Name]) {
+			w.parameters[c.Name] = old
+		} else {
+			changed = append(changed, name)
+		}
+	}
+	return changed
+}
+
+func (w *world) unreadMap(to model.ObjectRef) bool {
+	return !impossible(to.ObjectName) && !w.Headers.read(to.ObjectName)
+}
+
+// readParameters returns the settings of a class.
+func (w *world) readParameters(c *ClassObject) *model.Controller {
+	p, to := w.Policy, c.parameters
+	main := p.AdoptAll || c.Name == cmp.Or(p.IngressClass, DefaultIngressClass)
+	var all []nginx.ParameterMap
+	if to.Kind == ConfigMapKind.Name {
+		found := cmp.Or(w.Headers.known[to.ObjectName], NoHeaders(to.ObjectName, nil))
+		m := p.parameterMap(to.ObjectName, found.data, "")
+		if to.Namespace == "" {
+			m.Problem = "spec.parameters needs the scope Namespace, and a namespace"
+		} else if found.missing {
+			m.Problem = found.problem
+		}
+		shares := func(class string) bool { return class != c.Name && p.placement(class) == model.AtSharedAddress }
+		if !main {
+			m.Barred = append(m.Barred, nginx.Barred{Keys: nginx.ConnectionKeys,
+				Why: "class " + DefaultIngressClass + " decides about the connections at the same address"})
+		} else if slices.ContainsFunc(p.TakenOver(), shares) {
+			m.Barred = append(m.Barred, nginx.Barred{Keys: "use-proxy-protocol",
+				Why: "a class that was taken over has the same address; start minato with --proxy-protocol RANGES"})
+		}
+		all = append(all, m)
+	}
+	settings := nginx.ReadParameters(all...)
+	if settings.Class = c.Name; !main {
+		settings.Placement = model.AtSharedAddress
+	}
+	if len(all) == 0 && to.Kind != "" {
+		settings.Findings.Add(model.SettingIgnored.Findingf("spec.parameters of IngressClass %s has no effect, because "+
+			"it names a %s, and not a ConfigMap", c.Name, to.Kind))
+	}
+	return settings
+}
+
+// classParameters returns the settings of the served classes that have parameters, sorted.
+func (w *world) classParameters() (all []*model.Controller) {
+	for _, class := range slices.Sorted(maps.Keys(w.parameters)) {
+		if c := w.parameters[class]; c != nil {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// joinParameters gives an Ingress the parameters of its class, which may have none.
+func (w *world) joinParameters(i *model.Ingress) {
+	c := w.parameters[i.Class]
+	if i.Parameters = c; c == nil {
+		return
+	}
+	i.Policy.Upstream = i.Policy.Upstream.OrTimeouts(c.BackendTimeouts())
+	i.Findings.Add(c.Findings...)
+	if len(c.Unprotected) > 0 {
+		i.Protection.Controller = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s", i.Class,
+			strings.Join(c.Unprotected, ", "))}
+	}
+}
