@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"minato/internal/route"
 )
 
 func configMap(name, data string) string {
@@ -132,6 +134,16 @@ func TestParametersOfTheIngressClass(t *testing.T) {
 	}
 	s.apply(classSite(t, web, "ssl-protocols: TLS13"))
 	begins(t, "with an invalid version", observe(dialTLS12(t, s.secure, "")), "503")
+}
+
+func TestMistakesInTheParametersOfAClassTrustNobodyAndAnOldReferenceClosesNothing(t *testing.T) {
+	s, web := startSite(t, nil), saying(t, "web")
+	s.apply(classSite(t, web, "use-proxy-protocol: 'true'"))
+	if edge := s.Plan().Port(route.IngressPort(false)).Controller.Edge; edge.ProxyProtocol || len(edge.Trusted) > 0 {
+		t.Errorf("without ranges, the shared port has %+v", edge)
+	}
+	s.apply(strings.Replace(classSite(t, web, ""), "scope: Namespace, namespace: default, ", "", 1))
+	begins(t, "without a namespace", do(t, s.client(true, nil), http.MethodGet, "https://a.test/", nil), "200 web")
 }
 
 func TestAConnectionEndsThatTheNewParametersWouldRefuse(t *testing.T) {

@@ -73,12 +73,10 @@ func (w *world) readParameters(c *ClassObject) *model.Controller {
 	p, to := w.Policy, c.parameters
 	main := p.AdoptAll || c.Name == cmp.Or(p.IngressClass, DefaultIngressClass)
 	var all []nginx.ParameterMap
-	if to.Kind == ConfigMapKind.Name {
+	if to.Kind == ConfigMapKind.Name && to.Namespace != "" {
 		found := cmp.Or(w.Headers.known[to.ObjectName], NoHeaders(to.ObjectName, nil))
 		m := p.parameterMap(to.ObjectName, found.data, "")
-		if to.Namespace == "" {
-			m.Problem = "spec.parameters needs the scope Namespace, and a namespace"
-		} else if found.missing {
+		if found.missing {
 			m.Problem = found.problem
 		}
 		shares := func(class string) bool { return class != c.Name && p.placement(class) == model.AtSharedAddress }
@@ -97,7 +95,7 @@ func (w *world) readParameters(c *ClassObject) *model.Controller {
 	}
 	if len(all) == 0 && to.Kind != "" {
 		settings.Findings.Add(model.SettingIgnored.Findingf("spec.parameters of IngressClass %s has no effect, because "+
-			"it names a %s, and not a ConfigMap", c.Name, to.Kind))
+			"it names %s; it needs the kind ConfigMap, the scope Namespace and a namespace", c.Name, to))
 	}
 	return settings
 }

@@ -92,14 +92,19 @@ func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference
 			}
 		}
 	}
-	// A Gateway that serves must not stop for the moment between a new parametersRef and its ConfigMap.
-	if old := j.out.Gateway(j.Ref.ObjectName); p.unread && old != nil && old.UID == g.UID &&
-		old.Conditions.Is(model.Accepted) {
-		g.Parameters = old.Parameters
-		return p.invalid
-	}
 	g.Parameters, refused = p.read()
-	return refused
+	// A Gateway that serves must not stop for the moment between a new parametersRef and its ConfigMap. But its owner's
+	// trust in proxies ends as soon as it takes the routes of others.
+	old := j.out.Gateway(j.Ref.ObjectName)
+	if !p.unread || old == nil || old.UID != g.UID || old.Class != g.Class || !old.Conditions.Is(model.Accepted) {
+		return refused
+	}
+	ofClass := g.Parameters.Edge
+	if g.Parameters = old.Parameters; g.Parameters != nil && tenant && j.takesOthers() {
+		g.Parameters = new(*old.Parameters)
+		g.Parameters.Edge = ofClass
+	}
+	return p.invalid
 }
 
 // takesOthers reports whether routes of other namespaces may attach to the Gateway. A ListenerSet can let in any.

@@ -1,12 +1,19 @@
 package gateway_test
 
 import (
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/yaml"
+
 	"minato/internal/model"
 	"minato/internal/source"
+	gatewaysource "minato/internal/source/gateway"
 )
 
 const (
@@ -51,7 +58,11 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 			trust + ", keep-alive: '300'", "keep-alive=300 proxy-real-ip-cidr=10.0.0.0/8 use-forwarded-headers=true", ""},
 		{"an unknown key is reported", class, "a", http, "use-gzpi: 'true', add-headers: b/secret", "",
 			"key use-gzpi of ConfigMap a/p has no effect"},
-		{"and so is a wrong value", class, "a", http, "use-gzip: sure", "use-gzip=sure", `write "true" or "false"`},
+		{"and so is a wrong value", class, "a", http, "use-gzip: sure", "", `write "true" or "false"`},
+		{"which leaves that of the class", classWith("hsts: 'true'"), "a", http, "hsts: sure", "hsts=true", `write "true"`},
+		{"as an empty one does", classWith("ssl-protocols: TLSv1.3"), "a", http, "ssl-protocols: ''",
+			"ssl-protocols=TLSv1.3", "is empty"},
+		{"and raises no limit", classWith("gzip-level: '99'"), "a", http, "gzip-level: '9'", "", "from 1 to 1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := gatewayIn(fill(t, source.NewBuilder(), c.class, gateway(c.namespace+"/edge", c.spec, ownParameters),
@@ -69,7 +80,12 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 }
 
 func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
-	for _, data := range []string{"missing", "ssl-protocols: TLS1.3", "ssl-protocols: TLSv1.1", "ssl-protocol: TLSv1.3",
+	many := "a: b"
+	for i := range 100 {
+		many += fmt.Sprintf(", a%d: b", i)
+	}
+	for _, data := range []string{many, "gzip-types: " + strings.Repeat("a/b ", 3000), "missing",
+		"ssl-protocols: TLS1.3", "ssl-protocols: TLSv1.1", "ssl-protocol: TLSv1.3",
 		"ssl-ciphers: RC4", "ssl-ecdh-curve: X25519", "whitelist-source-range: 10.0.0.0/8", "global-auth-url: 'http://a'",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {
 		own := configMap("a/p", data)
@@ -127,5 +143,39 @@ func TestChangedParametersTouchOnlyTheirGateway(t *testing.T) {
 	before, after := with(""), with("keep-alive: '5'")
 	if gatewayIn(before, "b") != gatewayIn(after, "b") || len(gatewayIn(after, "a").Parameters.Keys()) != 1 {
 		t.Errorf("before:\n%s\nafter:\n%s", textOf(before), textOf(after))
+	}
+}
+
+func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T) {
+	b := source.NewBuilder()
+	update := func(listener, parameters string) *model.Gateway {
+		var objects []*gatewaysource.Object
+		for _, text := range []string{class, gateway("a/edge", listener, parameters)} {
+			u := new(unstructured.Unstructured)
+			err := yaml.Unmarshal([]byte(text), &u.Object)
+			o, errRead := source.ReadGateway(u)
+			if objects = append(objects, o); err != nil || errRead != nil {
+				t.Fatal(err, errRead)
+			}
+		}
+		b.Update(func(b *source.Batch) {
+			b.Services.Replace(nil)
+			b.Slices.Replace(nil)
+			b.Nodes.Replace(nil)
+			b.Namespaces.Replace(nil)
+			b.Secrets.Replace(nil)
+			b.GatewayAPI.Replace(objects)
+			b.CAs.Set(source.CAs(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "p"},
+				Data: map[string]string{"enable-real-ip": "true", "proxy-real-ip-cidr": "0.0.0.0/0", "hsts": "true"}}))
+		})
+		return gatewayIn(b.Current(), "a")
+	}
+	update(http, ownParameters)
+	for _, listener := range []string{http, openToAll} {
+		g := update(listener, strings.Replace(ownParameters, "name: p", "name: unread", 1))
+		if !g.Conditions.Is(model.Accepted) || g.Parameters.Headers.HSTS == "" ||
+			g.Parameters.Edge.RealIP != (listener == http) {
+			t.Errorf("%s: got %v and %+v", listener, g.Conditions, g.Parameters)
+		}
 	}
 }

@@ -54,25 +54,16 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 	for _, m := range all {
 		g.addParameters(m)
 	}
-	keys := &reader{configMap: "the parameters", annotations: map[string]string{},
-		Settings: Settings{Read: map[string]bool{}}}
-	p := new(model.Parameters)
+	keys, p := g.readParameters("the parameters"), new(model.Parameters)
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
-		keys.annotations[Prefix+key] = g.data[key]
 		p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
 	}
-	g.readEdge(keys)
-	g.readTLS(keys)
-	g.readConnections(keys)
-	g.readCompression(keys)
-	g.readHeaders(keys)
-	keys.backends()
 	p.Backends = p.Backends.OrTimeouts(keys.Policy.Upstream)
 
 	// The readers also fill in the defaults of ingress-nginx, so only these parts are taken.
 	c := &model.Controller{Parameters: p, Maps: g.Maps, Placement: model.AtOnlyAddress, Connections: g.Connections,
 		Compression: g.Compression, TLS: g.TLS}
-	if len(g.Forwarding) > 0 {
+	if len(g.Forwarding) > 0 && g.knowsProxies(keys) { // other classes at the same address stay open
 		c.Edge = g.Edge
 	}
 	if keys.flag("hsts") {
@@ -84,8 +75,38 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 	return c
 }
 
+// readParameters runs the readers of all keys that parameters may have.
+func (g *Global) readParameters(title string) *reader {
+	keys := &reader{configMap: title, annotations: map[string]string{}, Settings: Settings{Read: map[string]bool{}}}
+	for key, value := range g.data {
+		keys.annotations[Prefix+key] = value
+	}
+	g.readEdge(keys)
+	g.readTLS(keys)
+	g.readConnections(keys)
+	g.readCompression(keys)
+	g.readHeaders(keys)
+	keys.backends()
+	return keys
+}
+
+// knowsProxies reports whether the ranges of the proxies in front are given and valid.
+func (g *Global) knowsProxies(keys *reader) bool {
+	return keys.text("proxy-real-ip-cidr") != "" && len(g.Edge.Trusted) > 0 && len(g.Closed.Lists) == 0
+}
+
+// The limits of a ParameterMap. All Gateways share the time for reading it, and for passing its lists in each request.
+const (
+	mostParameters   = 100
+	longestParameter = 8 << 10
+)
+
 // addParameters takes the keys of a ConfigMap that its writer may set, and reports the others.
 func (g *Global) addParameters(m ParameterMap) {
+	if len(m.Data) > mostParameters || slices.ContainsFunc(slices.Collect(maps.Values(m.Data)),
+		func(value string) bool { return len(value) > longestParameter }) {
+		m.Data, m.Problem = nil, fmt.Sprintf("it may have %d keys, and %d KB for each", mostParameters, longestParameter>>10)
+	}
 	if g.Maps = append(g.Maps, m.Name); m.Problem != "" {
 		g.Closed.All = append(g.Closed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
 	}
@@ -93,7 +114,11 @@ func (g *Global) addParameters(m ParameterMap) {
 	for _, key := range slices.Sorted(maps.Keys(m.Data)) {
 		switch why := g.whyUnused(m, key); {
 		case why == "":
-			g.data[key] = m.Data[key]
+			if faults := faultsOf(m, key); len(faults) > 0 { // an earlier value stays
+				g.Findings.Add(faults...)
+			} else {
+				g.data[key] = m.Data[key]
+			}
 		case slices.Contains(protecting, key), strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"):
 			g.Closed.All = append(g.Closed.All, fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
 				key, m.Name, why))
@@ -101,6 +126,18 @@ func (g *Global) addParameters(m ParameterMap) {
 			g.Findings.Add(model.SettingIgnored.Findingf("key %s of ConfigMap %s has no effect, because %s", key, m.Name, why))
 		}
 	}
+}
+
+// faultsOf says why a value cannot be used. It leaves the lists that protect to unsafeParameters.
+func faultsOf(m ParameterMap, key string) model.Findings {
+	switch {
+	case strings.TrimSpace(m.Data[key]) == "":
+		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s is empty, and has no effect", key, m.Name)}
+	case listed("ssl-protocols ssl-ciphers proxy-real-ip-cidr", key):
+		return nil
+	}
+	alone := Global{data: map[string]string{key: m.Data[key]}}
+	return alone.readParameters("ConfigMap " + m.Name.String()).Findings
 }
 
 // whyUnused says why a key does not count; empty if it does.
@@ -135,8 +172,7 @@ func (g *Global) unsafeParameters(keys *reader) (all []string) {
 	if keys.text("ssl-ciphers") != "" && g.TLS.Suites == 0 {
 		all = append(all, "ssl-ciphers (it has no cipher of TLS 1.2 that minato supports)")
 	}
-	if len(g.Forwarding) > 0 && (keys.text("proxy-real-ip-cidr") == "" || len(g.Edge.Trusted) == 0 ||
-		len(g.Closed.Lists) > 0) {
+	if len(g.Forwarding) > 0 && !g.knowsProxies(keys) {
 		all = append(all, fmt.Sprintf("%s (it needs proxy-real-ip-cidr with the ranges of the proxies in front, such as "+
 			"192.0.2.0/24)", g.Forwarding[0]))
 	}
