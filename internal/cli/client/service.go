@@ -54,8 +54,8 @@ func serviceCommand(o *Options) *cobra.Command {
 			return f.printAddresses(c)
 		},
 	}
-	c.Flags().StringVarP(&f.to.Namespace, "namespace", "n", "",
-		"namespace of the Service (default: default; through the API, that of the context)")
+	c.Flags().StringVarP(&f.to.Namespace, "namespace", "n", "default",
+		"namespace of the Service; without this flag, the API is asked in that of the context")
 	c.Flags().BoolVar(&f.urlOnly, "url", false, "print the URLs without opening a browser")
 	c.Flags().Var(ListValue(&f.ports, parseLocalPort), "port",
 		"through the API, the local port for a port of the Service, or for its first, as `LOCAL[:PORT]` (default: any)")
@@ -87,7 +87,6 @@ func (f *serviceFlags) printAddresses(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	f.to.Namespace = cmp.Or(f.to.Namespace, "default")
 	urls, err := socket.Service(c.Context(), f.to.Namespace, f.to.Service)
 	if err != nil {
 		return err
@@ -110,7 +109,7 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 	if api.API, api.Transport, err = kube.UserTransport(f.Kubeconfig, f.Context); err != nil {
 		return err
 	}
-	if f.to.Namespace == "" {
+	if !c.Flags().Changed("namespace") || f.to.Namespace == "" {
 		f.to.Namespace = kube.UserNamespace(f.Kubeconfig, f.Context)
 	}
 	say := func(text string) { fmt.Fprintln(c.ErrOrStderr(), "minato:", layout.Escape(text)) }
