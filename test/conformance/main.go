@@ -3,7 +3,7 @@
 //
 // Each target has one report, that of its last whole run, named TARGET-VERSION.xml after the version of Kubernetes.
 // Each spec that does not pass needs a reason in reasons.yaml. The command fails if one is missing, and if a reason is
-// no longer needed. With a target, it fails only for the specs of that target, since the other one may not have run yet.
+// no longer needed. With a target, it fails only for its own specs, since the other one may not have run yet.
 package main
 
 import (
