@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/source/gateway"
 	"minato/internal/source/nginx"
 )
 
@@ -40,7 +41,7 @@ func (w *world) settingsOf(class string, configMap *nginx.Global) *nginx.Global 
 // namedMap is a nginx.NamedMaps.
 func (w *world) namedMap(name model.ObjectName) (data map[string]string, problem string, refused bool) {
 	switch m := w.Headers.known[name]; {
-	case m == nil && !impossible(name) && !w.Headers.read(name):
+	case m == nil && !gateway.Impossible(name) && !w.Headers.read(name):
 		return nil, "", false // no request is served before it is read
 	case m == nil:
 		return nil, missingConfigMap, false
@@ -53,12 +54,12 @@ func (w *world) namedMap(name model.ObjectName) (data map[string]string, problem
 
 // ClassMaps returns the ConfigMaps that the settings of a class name.
 func ClassMaps(c *model.Controller) []model.ObjectName {
-	return slices.DeleteFunc(slices.Clone(c.Maps), impossible)
+	return slices.DeleteFunc(slices.Clone(c.Maps), gateway.Impossible)
 }
 
 // ClassSecrets returns the Secrets that the settings of a class name.
 func ClassSecrets(c *model.Controller) []model.ObjectName {
-	return slices.DeleteFunc([]model.ObjectName{c.Flags.DefaultCertificate}, impossible)
+	return slices.DeleteFunc([]model.ObjectName{c.Flags.DefaultCertificate}, gateway.Impossible)
 }
 
 // forgetSettings drops the settings that name a changed object, and reports whether there were any.

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"minato/internal/model"
+	"minato/internal/source/gateway"
 	"minato/internal/source/nginx"
 )
 
@@ -56,7 +57,7 @@ func (p Policy) queriesOf(class string) []Query {
 	switch name, named := p.ConfigMapOf(class); {
 	case !named:
 		return search
-	case impossible(name): // also "none"
+	case gateway.Impossible(name): // also "none"
 		return nil
 	default:
 		return []Query{Named(name)}

@@ -6,9 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"k8s.io/apimachinery/pkg/util/validation"
-
 	"minato/internal/model"
+	"minato/internal/source/gateway"
 	"minato/internal/source/nginx"
 )
 
@@ -101,11 +100,7 @@ func references(i *model.Ingress, to ...model.ObjectName) []model.ObjectName {
 	if !i.Served {
 		return nil
 	}
-	return slices.DeleteFunc(to, impossible)
-}
-
-func impossible(n model.ObjectName) bool {
-	return len(validation.IsDNS1123Label(n.Namespace))+len(validation.IsDNS1123Subdomain(n.Name)) > 0
+	return slices.DeleteFunc(to, gateway.Impossible)
 }
 
 // referencesRead reports whether everything has been read that Ingresses and the administrator name. Before that,

@@ -9,9 +9,11 @@ import (
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
+	"minato/internal/source/gateway"
 	"minato/internal/source/nginx"
 )
 
@@ -23,7 +25,7 @@ func ParametersOf(o *networkingv1.IngressClass) model.ObjectRef {
 	if p == nil {
 		return model.ObjectRef{}
 	}
-	return model.ObjectRef{Kind: strings.TrimSuffix(p.Kind+"."+ptr.Deref(p.APIGroup, ""), "."),
+	return model.ObjectRef{Kind: schema.GroupKind{Group: ptr.Deref(p.APIGroup, ""), Kind: p.Kind}.String(),
 		ObjectName: model.ObjectName{Namespace: ptr.Deref(p.Namespace, ""), Name: p.Name}}
 }
 
@@ -45,27 +47,26 @@ func (w *world) renewParameters() (changed []model.ObjectName) {
 			continue
 		}
 		old, served := before[c.Name]
-		if w.parameters[c.Name] = old; c.parameters.Kind == ConfigMapKind.Name && served && w.unreadMap(c.parameters) {
+		var now *model.Controller
+		if c.parameters.Kind == ConfigMapKind.Name && served && w.unreadMap(c.parameters) {
 			// The Ingresses must not close for the moment between new parameters and their ConfigMap.
-			kept := *cmp.Or(old, w.readParameters(&ClassObject{Name: c.Name}))
-			kept.Maps = []model.ObjectName{c.parameters.ObjectName}
-			w.parameters[c.Name] = &kept
-		} else if c.parameters == (model.ObjectRef{}) {
-			w.parameters[c.Name] = nil
-		} else {
-			w.parameters[c.Name] = w.readParameters(c)
+			now = new(*cmp.Or(old, w.readParameters(&ClassObject{Name: c.Name})))
+			now.Maps = []model.ObjectName{c.parameters.ObjectName}
+		} else if c.parameters != (model.ObjectRef{}) {
+			now = w.readParameters(c)
 		}
-		if reflect.DeepEqual(old, w.parameters[c.Name]) {
-			w.parameters[c.Name] = old
+		if reflect.DeepEqual(old, now) {
+			now = old
 		} else {
 			changed = append(changed, name)
 		}
+		w.parameters[c.Name] = now
 	}
 	return changed
 }
 
 func (w *world) unreadMap(to model.ObjectRef) bool {
-	return !impossible(to.ObjectName) && !w.Headers.read(to.ObjectName)
+	return !gateway.Impossible(to.ObjectName) && !w.Headers.read(to.ObjectName)
 }
 
 // readParameters returns the settings of a class.

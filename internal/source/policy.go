@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"minato/internal/model"
+	"minato/internal/source/gateway"
 )
 
 // Policy has the rules of the nodes' administrator. They go before what Services ask for.
@@ -48,5 +49,5 @@ func (p Policy) restrict(o *ServiceObject) *ServiceObject {
 
 // DefaultSecret returns the Secret with the default certificate, if there can be one.
 func (p Policy) DefaultSecret() []model.ObjectName {
-	return slices.DeleteFunc([]model.ObjectName{p.DefaultCertificate}, impossible)
+	return slices.DeleteFunc([]model.ObjectName{p.DefaultCertificate}, gateway.Impossible)
 }

@@ -68,7 +68,7 @@ func (r runner) run(ctx context.Context, all []part) error {
 		if err != nil {
 			return err
 		}
-		released = released || p.release && (done > 0 || len(calls) == 1)
+		released = released || p.release && done > 0
 		result.Version = version
 		r.known[p.name] = result
 		if fmt.Fprintln(r.out, result); !result.Passed {

@@ -19,10 +19,14 @@ type parameters struct {
 	invalid problems // references that name no ConfigMap
 }
 
+// Impossible reports whether no ConfigMap or Secret can have a name.
+func Impossible(n model.ObjectName) bool {
+	return len(validation.IsDNS1123Label(n.Namespace))+len(validation.IsDNS1123Subdomain(n.Name)) > 0
+}
+
 // add looks up the target of a parametersRef, and returns it for further settings; nil if it cannot be a ConfigMap.
 func (p *parameters) add(j *join, to model.ObjectRef) *nginx.ParameterMap {
-	if to.Kind != KindConfigMap || len(validation.IsDNS1123Label(to.Namespace))+
-		len(validation.IsDNS1123Subdomain(to.Name)) > 0 {
+	if to.Kind != KindConfigMap || Impossible(to.ObjectName) {
 		p.invalid.add(problemf(v1.GatewayReasonInvalidParameters, "minato does not read %s; let parametersRef name a "+
 			`ConfigMap, with the group "" and, in a GatewayClass, with its namespace`, to))
 		return nil
@@ -81,7 +85,7 @@ func (j *join) reportKeys(to model.Condition, c *model.Controller) model.Conditi
 // readParameters gives a Gateway its settings, and returns why it is refused.
 func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference) (refused problems) {
 	p := j.classParameters(j.lookup(named(model.KindGatewayClass, "", g.Class)))
-	// Whoever writes ConfigMaps beside that of the class is the administrator.
+	// A Gateway in the namespace of the class's ConfigMap is no tenant, because its owner could edit that ConfigMap too.
 	tenant := len(p.maps) == 0 || p.maps[0].Name.Namespace != j.Ref.Namespace
 	if api != nil {
 		to := named(qualified(string(api.Group), string(api.Kind)), j.Ref.Namespace, api.Name)

@@ -89,11 +89,7 @@ func ReadInstallation(in Installation) *Global {
 	data := in.Data
 	g := &Global{data: data, inherited: map[string]string{}, Controller: model.Controller{Class: in.Class,
 		ConfigMap: in.ConfigMap, NoAuth: []string{model.ACMEChallenge}, NoRedirect: []string{model.ACMEChallenge}}}
-	// keys reads the keys as if they were annotations. Those that nobody asks it for have no effect.
-	keys := &reader{configMap: g.title(), annotations: map[string]string{}, Settings: Settings{Read: map[string]bool{}}}
-	for key, value := range data {
-		keys.annotations[Prefix+key] = value
-	}
+	keys := keyReader(g.title(), data)
 	for key := range strings.FieldsSeq(inheritedKeys) {
 		g.inherited[key] = keys.written(key)
 	}
@@ -300,4 +296,13 @@ func (g *Global) Inherit(own *model.Access, o model.Overrides) (access *model.Ac
 		return nil, closed
 	}
 	return &a, closed
+}
+
+// keyReader reads the keys of a ConfigMap as if they were annotations. Those that nobody asks it for have no effect.
+func keyReader(title string, data map[string]string) *reader {
+	keys := &reader{configMap: title, annotations: map[string]string{}, Settings: Settings{Read: map[string]bool{}}}
+	for key, value := range data {
+		keys.annotations[Prefix+key] = value
+	}
+	return keys
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"minato/internal/model"
 )
@@ -77,10 +78,7 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 
 // readParameters runs the readers of all keys that parameters may have.
 func (g *Global) readParameters(title string) *reader {
-	keys := &reader{configMap: title, annotations: map[string]string{}, Settings: Settings{Read: map[string]bool{}}}
-	for key, value := range g.data {
-		keys.annotations[Prefix+key] = value
-	}
+	keys := keyReader(title, g.data)
 	g.readEdge(keys)
 	g.readTLS(keys)
 	g.readConnections(keys)
@@ -110,7 +108,7 @@ func (g *Global) addParameters(m ParameterMap) {
 	if g.Maps = append(g.Maps, m.Name); m.Problem != "" {
 		g.Closed.All = append(g.Closed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
 	}
-	protecting := ReadConfigMap(m.Name, m.Data).Protecting
+	protecting := sync.OnceValue(func() []string { return ReadConfigMap(m.Name, m.Data).Protecting }) // rarely needed
 	for _, key := range slices.Sorted(maps.Keys(m.Data)) {
 		switch why := g.whyUnused(m, key); {
 		case why == "":
@@ -119,7 +117,7 @@ func (g *Global) addParameters(m ParameterMap) {
 			} else {
 				g.data[key] = m.Data[key]
 			}
-		case slices.Contains(protecting, key), strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"):
+		case slices.Contains(protecting(), key), strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"):
 			g.Closed.All = append(g.Closed.All, fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
 				key, m.Name, why))
 		default:
