@@ -15,7 +15,7 @@ import (
 
 // fakeMake records its arguments. The files in its folder say which targets fail, and which one waits for a signal.
 const fakeMake = `#!/bin/sh
-cd "${0%/*}"; shift; echo "$*" >>calls
+cd "${0%/*}"; shift; echo "$*$RUN$SKIP$FOCUS$FLAGS" >>calls
 [ ! -e "$1.empty" ] || echo 'ok  	minato/test/a 0.1s [no tests to run]'
 [ ! -e "$1.fails" ] || { printf '%s\n' '--- FAIL: TestA (1s)' '    --- FAIL: TestA/b (1s)'; exit 1; }
 [ ! -e "$1.waits" ] || { echo >"$1.waits"; exec sleep 600; }
@@ -28,6 +28,7 @@ type trial struct {
 }
 
 func newTrial(t *testing.T) *trial {
+	t.Setenv("RUN", "must not reach make")
 	tr := &trial{dir: t.TempDir(), now: "v1"}
 	tr.runner = runner{make: filepath.Join(tr.dir, "make"), logs: tr.dir, out: io.Discard, known: results{},
 		version: func() (string, error) { return tr.now, nil }, save: func() error { return nil }}

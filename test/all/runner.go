@@ -100,7 +100,8 @@ func (r runner) call(ctx context.Context, p part, calls [][]string) (_ result, d
 	for ; done < len(calls); done++ {
 		cmd := exec.CommandContext(ctx, r.make, append([]string{"--no-print-directory"}, calls[done]...)...)
 		cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Setpgid: true}
-		cmd.Env = append(os.Environ(), "MAKEFLAGS=") // a variable such as RUN would narrow the part
+		// make also exports the variables of its command line, and these would narrow the part.
+		cmd.Env = append(os.Environ(), "MAKEFLAGS=", "RUN=", "SKIP=", "FOCUS=", "FLAGS=")
 		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 		if err := cmd.Run(); ctx.Err() != nil || err != nil && cmd.ProcessState == nil {
 			return result{}, done, fmt.Errorf("run %s: %w", p.name, cmp.Or(context.Cause(ctx), err))
