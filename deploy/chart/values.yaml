@@ -82,6 +82,7 @@ ingress:
   kind: Deployment # or DaemonSet, for a pod on every node
   replicas: 2
   hostPorts: false # also serve ports 80 and 443, and the following ones, of the nodes that have a pod
+  http3: false # also open UDP port 443, for `use-http3` in the parameters of the IngressClass; Gateways do not need it
   tcpPorts: [] # the ports in the ConfigMap tcp-services of a class that is taken over, such as [22]
   udpPorts: [] # those in udp-services
   service:

@@ -81,6 +81,16 @@ func (p listed) check(t *testing.T, positions *token.FileSet) *types.Package {
 	return checked
 }
 
+func TestTheClientLinksNoQUIC(t *testing.T) {
+	const quic = "github.com/quic-go/quic-go\n"
+	if strings.Contains(goCommand(t, nil, "list", "-deps", clientProgram), quic) {
+		t.Error("kubectl-minato links quic-go, which only the proxy needs")
+	}
+	if !strings.Contains(goCommand(t, nil, "list", "-deps", module+"internal/proxy"), quic) {
+		t.Error("the proxy does not link quic-go, so this test checks nothing")
+	}
+}
+
 func TestTheClientIsSmall(t *testing.T) {
 	const most = 67_900_000 // scripts/release refuses 70 MB, and other systems need up to 3% more than Linux
 	file := filepath.Join(t.TempDir(), "kubectl-minato")

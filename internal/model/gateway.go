@@ -199,12 +199,21 @@ type GatewayPort struct {
 	// Target is where the proxies listen for a Proxied port. Its only record is the targetPort of the Service in front.
 	// It is 0 while that Service has none in the reserved range, or has lost it to another port.
 	Target uint16
+	HTTP3  bool      // the same Number and Target are also served over UDP
 	Route  ObjectRef // that gets the connections, unless the port is Proxied: the oldest one
 	Shares []Share   // of Route
 }
 
 // Name returns the name that the port has in the Service, such as "tcp-80".
 func (p GatewayPort) Name() string { return fmt.Sprintf("%s-%d", p.Protocol, p.Number) }
+
+// WithUDP returns the port, and then its twin for UDP if it has HTTP/3.
+func (p GatewayPort) WithUDP() []GatewayPort {
+	if !p.HTTP3 {
+		return []GatewayPort{p}
+	}
+	return []GatewayPort{p, {Number: p.Number, Protocol: UDP, Proxied: true, Target: p.Target}}
+}
 
 // ListenerSet adds listeners to a Gateway.
 type ListenerSet struct {

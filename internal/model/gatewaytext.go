@@ -15,7 +15,9 @@ func (g *GatewayAPI) writeText(b *strings.Builder) {
 			gateway.Conditions.summary(), gateway.Parameters.KeysText())
 		for _, p := range gateway.Ports {
 			if p.Proxied {
-				fmt.Fprintf(b, "  port %s target=%d\n", p.Name(), p.Target)
+				for _, p := range p.WithUDP() {
+					fmt.Fprintf(b, "  port %s target=%d\n", p.Name(), p.Target)
+				}
 			} else {
 				fmt.Fprintf(b, "  port %s shares=%v\n", p.Name(), p.Shares)
 			}

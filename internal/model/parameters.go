@@ -10,10 +10,14 @@ import (
 type Parameters struct {
 	Keys     []string // those in force, as "key=value", sorted
 	Backends Upstream // only its timeouts; they count where a route or an Ingress has none
+	HTTP3    bool
 }
 
 // TakenOver reports whether c, which may be nil, belongs to a class of ingress-nginx.
 func (c *Controller) TakenOver() bool { return c != nil && c.Parameters == nil }
+
+// WantsHTTP3 reports whether the parameters ask for HTTP/3. c may be nil.
+func (c *Controller) WantsHTTP3() bool { return c != nil && c.Parameters != nil && c.Parameters.HTTP3 }
 
 // Keys returns the parameters in force. c may be nil.
 func (c *Controller) Keys() []string {

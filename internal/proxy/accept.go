@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"sync"
 	"syscall"
@@ -29,6 +30,8 @@ type acceptor struct {
 	gateway   *message.GatewayPort // nil: it is for Ingresses
 	listeners []net.Listener
 	errs      chan error
+	twins     map[netip.AddrPort]*udpTwin // of the listeners for TLS
+	endHTTP3  context.CancelFunc          // nil while they are not wanted
 
 	mu       sync.Mutex
 	engines  map[model.Connections]*engines
@@ -50,6 +53,10 @@ func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.
 		front: s.frontOf(class), gateway: gateway, engines: map[model.Connections]*engines{}, stopping: make(chan struct{})}
 	a.life, a.endLife = context.WithCancel(context.WithoutCancel(ctx))
 	a.opening, a.endOpening = context.WithCancel(a.life)
+	a.twins = map[netip.AddrPort]*udpTwin{}
+	for _, l := range secure {
+		a.twins[addrOf(l.Addr())] = &udpTwin{at: addrOf(l.Addr())}
+	}
 	for i, l := range a.listeners {
 		a.unopened.Go(func() { a.accept(l, i >= len(plain)) })
 	}
@@ -62,7 +69,10 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 		switch errno, _ := errors.AsType[syscall.Errno](err); {
 		case err == nil:
 			a.unopened.Add(1)
-			limited, _ := c.(*connlimit.TCPConn)
+			var limited *connlimit.Slot
+			if tcp, ok := c.(*connlimit.TCPConn); ok {
+				limited = &tcp.Slot
+			}
 			limited.Rest(time.Now()) // as in nginx, it is idle until its first request
 			a.served.Go(func() { a.serve(a.server.counted(c, a.controller(secure)), limited, secure) })
 		case errno.Temporary(): // such as too many open files
@@ -75,7 +85,7 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 }
 
 // serve takes a connection through its layers, and returns when it has ended or belongs to net/http.
-func (a *acceptor) serve(socket net.Conn, limited *connlimit.TCPConn, secure bool) {
+func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) {
 	closeSocket := func() { socket.Close() }
 	keep := context.AfterFunc(a.opening, closeSocket)
 	c, err := a.open(socket, secure)
@@ -122,8 +132,11 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	peer := addrOf(socket.RemoteAddr())
 	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: addrOf(socket.LocalAddr()).Port(),
 		Gateway: a.gateway, Socket: peer.Addr().WithZone("")}
-	if err := a.admit(socket, c.about.Socket); err != nil {
+	if err := a.admit(c.about.Socket, func() bool { return translated(socket) }); err != nil {
 		return c, err
+	}
+	if twin := a.twins[addrOf(socket.LocalAddr())]; twin != nil {
+		c.about.HasTwin = &twin.open
 	}
 	if c.Conn, err = wire.New(socket, cfg.Timeouts.Client); err != nil {
 		return c, err
@@ -195,6 +208,7 @@ func (a *acceptor) stop(grace, linger time.Duration) {
 	defer time.AfterFunc(lastOpening, a.endOpening).Stop()
 	a.linger = linger
 	close(a.stopping)
+	a.stopHTTP3()
 	a.unopened.Wait() // these connections may still start engines
 	a.running.Wait()
 	a.served.Wait()

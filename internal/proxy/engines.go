@@ -10,6 +10,7 @@ import (
 	"minato/internal/proxy/http1"
 	"minato/internal/proxy/nethttp"
 	"minato/internal/route"
+	"minato/internal/route/table"
 )
 
 // engines serve the connections that were accepted with the same settings. A connection keeps them until it ends.
@@ -24,12 +25,17 @@ type engines struct {
 // maxEngines bounds the engines of an acceptor, because the owner of a Gateway can change its settings without end.
 const maxEngines = 8
 
+// port returns what the plan has for the sockets with or without TLS; nil if it no longer has them.
+func (a *acceptor) port(secure bool) *table.Port {
+	if a.gateway == nil {
+		return a.front.plan().Port(route.IngressPort(secure))
+	}
+	return filter.PortOf(a.front.plan(), a.gateway, secure)
+}
+
 // controller returns the settings that count for new connections; nil if there are none.
 func (a *acceptor) controller(secure bool) *model.Controller {
-	if a.gateway == nil {
-		return a.front.plan().Port(route.IngressPort(false)).Controller
-	}
-	if port := filter.PortOf(a.front.plan(), a.gateway, secure); port != nil {
+	if port := a.port(secure); port != nil {
 		return port.Controller
 	}
 	return nil

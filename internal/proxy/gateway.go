@@ -78,6 +78,7 @@ func (u targetUse) String() string {
 type targetSocket struct {
 	targetUse
 	number   uint16
+	changed  wake.Signal   // the plan has other settings for it
 	remove   chan struct{} // closed when the plan no longer has the port
 	released chan struct{} // closed when the number is free again
 }
@@ -110,6 +111,7 @@ func (g *targetPorts) run(ctx context.Context) {
 func (g *targetPorts) follow(ctx context.Context, number uint16, use *targetUse, tried *sync.WaitGroup) {
 	if old := g.sockets[number]; old != nil {
 		if use != nil && *use == old.targetUse {
+			old.changed.Notify()
 			return
 		}
 		close(old.remove)
@@ -121,7 +123,7 @@ func (g *targetPorts) follow(ctx context.Context, number uint16, use *targetUse,
 		g.server.cfg.OnChange()
 	}
 	if use != nil {
-		next := &targetSocket{*use, number, make(chan struct{}), make(chan struct{})}
+		next := &targetSocket{*use, number, wake.New(), make(chan struct{}), make(chan struct{})}
 		g.sockets[number] = next
 		tried.Add(1)
 		g.serving.Go(func() { g.serve(ctx, next, sync.OnceFunc(tried.Done)) })
@@ -130,21 +132,28 @@ func (g *targetPorts) follow(ctx context.Context, number uint16, use *targetUse,
 
 // serve keeps a socket open until it is removed or ctx ends. It calls tried after each attempt to open it.
 func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried func()) {
+	var open *acceptor
+	var again <-chan time.Time
 	for {
-		var again <-chan time.Time
-		open, err := g.listen(ctx, socket)
-		if err != nil {
-			again = time.After(relisten)
+		if open == nil {
+			var err error
+			if open, err = g.listen(ctx, socket); err != nil {
+				again = time.After(relisten)
+			}
+			g.report(socket, err)
+			tried()
 		}
-		g.report(socket, err)
-		tried()
+		open.followHTTP3()
 		grace, linger := min(g.server.cfg.Grace, leastGrace), time.Duration(0)
 		select {
 		case <-again:
 			continue
+		case <-socket.changed:
+			continue
 		case err := <-open.failed():
 			g.report(socket, err)
 			open.stop(0, 0)
+			open = nil
 			continue
 		case <-ctx.Done():
 			grace, linger = g.server.lastTimes()

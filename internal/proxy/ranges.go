@@ -20,12 +20,12 @@ var (
 
 // admit says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its
 // Service has the ranges. So clients from outside must not get past that Service by the address of a node.
-func (a *acceptor) admit(socket net.Conn, peer netip.Addr) error {
+func (a *acceptor) admit(peer netip.Addr, translated func() bool) error {
 	s, ownAddress := a.server, a.gateway != nil || a.front.class != ""
 	switch {
 	case a.gateway == nil && !s.admitsPeer(a.front.class, peer):
 		return errOutsideRanges
-	case ownAddress && s.cfg.Pod == nil && !translated(socket) && !s.inCluster(peer):
+	case ownAddress && s.cfg.Pod == nil && !translated() && !s.inCluster(peer):
 		return errPastService
 	}
 	return nil

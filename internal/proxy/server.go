@@ -3,8 +3,7 @@
 // ARCHITECTURE.md follows a request through them.
 //
 // There is one immutable plan behind an atomic pointer, and nothing is ever reloaded. The client's address is true
-// because the proxy listens where the traffic arrives. It chooses no rule (package route does), writes no status, and
-// does not speak HTTP/3.
+// because the proxy listens where the traffic arrives. It chooses no rule (package route does), and writes no status.
 //
 // The files, in reading order:
 //
@@ -15,6 +14,7 @@
 //	proxyprotocol.go  reads who the client of a load balancer is
 //	tls.go            terminates TLS, or leaves that to a backend; certificate.go makes the default certificate
 //	gatewaytls.go     decides the same by the listeners of a Gateway
+//	http3.go          serves HTTP/3 beside the ports for TLS
 //	staple.go         keeps the answers of OCSP responders for handshakes
 //	classmetrics.go   has the metrics with the names of ingress-nginx
 package proxy
@@ -155,6 +155,7 @@ type Server struct {
 
 	streams *stream.Server
 	staples *stapler
+	udp     udpPorts
 
 	newest atomic.Pointer[model.Snapshot] // for the source ranges, which hold from Withdraw on
 
@@ -189,7 +190,7 @@ func New(cfg Config) (*Server, error) {
 		Spool: cfg.Spool, Budget: cfg.Budget, Names: dialer.Names,
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
-	s.streams = newStreams(s)
+	s.streams, s.udp.problems = newStreams(s), map[*udpTwin]string{}
 	s.staples = &stapler{life: life, post: s.chain.Names.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
 	s.Collector = newCollector(s)
 	s.routes.Store(&filter.Routes{Plan: s.planned, Pools: upstream.NewPools(dialer)})
@@ -222,7 +223,7 @@ func (s *Server) idle() bool {
 // Problem says why it does not listen although it should, empty when all is well.
 func (s *Server) Problem() string {
 	all := append(s.classes.allProblems(), s.gateways.allProblems()...)
-	all = append(all, s.streams.Problems()...)
+	all = append(append(all, s.streams.Problems()...), s.udp.allProblems()...)
 	plan := s.Plan()
 	for _, class := range plan.Classes() {
 		if problem := plan.Unreachable(class); problem != "" && !plan.At(class).Empty() {
@@ -272,6 +273,7 @@ func (s *Server) Run(ctx context.Context) error {
 		case empty:
 			s.setState(state{})
 		}
+		open.followHTTP3()
 		select {
 		case <-ctx.Done():
 			s.setState(state{})
@@ -303,6 +305,7 @@ func (s *Server) lastTimes() (grace, lingering time.Duration) {
 // close ends every connection to backends.
 func (s *Server) close() {
 	s.end()
+	s.udp.close()
 	s.staples.running.Wait()
 	for _, chain := range s.chains() {
 		chain.Close()

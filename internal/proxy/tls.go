@@ -59,13 +59,8 @@ func (t *terminator) handshake(c *opened) error {
 		_, _ = io.WriteString(c, "HTTP/1.0 400 Bad Request\r\n\r\nThis port is for HTTPS.\n") // the client may be gone
 	}
 	state := secure.ConnectionState()
-	c.about.ServerName, c.http2 = table.Hostname(state.ServerName), state.NegotiatedProtocol == "h2"
-	c.passthrough, c.terminated = hello.rule, true
-	c.about.Session = &message.Session{Version: state.Version, Suite: state.CipherSuite, Curve: state.CurveID,
-		Resumed: state.DidResume, Asked: hello.asked, Certificates: state.PeerCertificates}
-	if chains := state.VerifiedChains; len(chains) > 0 {
-		c.about.ClientCA = chains[0][len(chains[0])-1].Raw
-	}
+	hello.describe(c.about, &state)
+	c.http2, c.passthrough, c.terminated = state.NegotiatedProtocol == "h2", hello.rule, true
 	if c.Conn = batch.Collect(secure); c.http2 {
 		c.Conn = secure // net/http wants it as it is
 		batch.WriteBehind()
@@ -109,6 +104,16 @@ type helloConn struct {
 	name    string      // the server name
 	asked   bool        // a host of Ingresses has asked for a client certificate
 	rule    *table.Rule // nil: the proxy reads requests
+}
+
+// describe records the result of the handshake.
+func (c *helloConn) describe(about *message.Conn, state *tls.ConnectionState) {
+	about.ServerName = table.Hostname(state.ServerName)
+	about.Session = &message.Session{Version: state.Version, Suite: state.CipherSuite, Curve: state.CurveID,
+		Resumed: state.DidResume, Asked: c.asked, Certificates: state.PeerCertificates}
+	if chains := state.VerifiedChains; len(chains) > 0 {
+		about.ClientCA = chains[0][len(chains[0])-1].Raw
+	}
 }
 
 func (c *helloConn) Read(p []byte) (int, error) {

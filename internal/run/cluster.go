@@ -94,7 +94,8 @@ func (u *up) policy(b *source.Batch) {
 		machines = append(machines, n.Addrs...)
 	}
 	b.Policy = source.Policy{NodePorts: u.cfg.NodePorts, RefuseExternalIPs: u.cfg.NoExternalIPs, Machines: machines,
-		IngressPolicy: u.cfg.IngressPolicy, TrustsProxies: u.cfg.Ingress.TrustsProxies(), AgentNodes: u.cfg.NodeNames()}
+		IngressPolicy: u.cfg.IngressPolicy, TrustsProxies: u.cfg.Ingress.TrustsProxies(), AgentNodes: u.cfg.NodeNames(),
+		ProxyProtocol: len(u.cfg.Ingress.ProxyProtocol) > 0}
 	b.ReserveAPI(u.apiAddr())
 	b.LoadBalancing = loadBalancerDefaults(u.cfg)
 	if u.neighbours != nil {

@@ -35,6 +35,9 @@ func (p Policy) parameterMap(name model.ObjectName, data map[string]string, prob
 	if p.TrustsProxies {
 		m.Barred = []nginx.Barred{nginx.TrustByFlags}
 	}
+	if p.ProxyProtocol {
+		m.Barred = append(m.Barred, nginx.BalancedByFlag)
+	}
 	return m
 }
 

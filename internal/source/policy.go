@@ -24,6 +24,7 @@ type Policy struct {
 	AdoptAll bool
 	// TrustsProxies says that --trusted-proxies or --proxy-protocol is given.
 	TrustsProxies bool
+	ProxyProtocol bool // the second of these is
 
 	Ports []model.SystemPort // of all machines, beside model.SystemPorts
 

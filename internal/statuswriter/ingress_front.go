@@ -34,7 +34,7 @@ const managedBy = "app.kubernetes.io/managed-by"
 type ingressFront struct {
 	name  model.ServiceName
 	class string      // empty: the shared address
-	ports []frontPort // frontPorts, and then those of streams
+	ports []frontPort // frontPorts, and then those of HTTP/3 and of streams
 	nodes []proxy
 }
 
@@ -66,7 +66,9 @@ func (f ingressFront) initial() *corev1.Service {
 func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
 	ports := slices.Clone(f.ports)
 	for _, n := range f.nodes {
-		copy(ports, httpPorts(n.ports))
+		if copy(ports, httpPorts(n.ports)); slices.Contains(f.ports, http3Port) {
+			ports[slices.Index(f.ports, http3Port)].target = n.ports.HTTPS
+		}
 		if a := n.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6); a.IsValid() {
 			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{a.String()},
 				NodeName: new(n.Name), Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
@@ -105,6 +107,9 @@ func (fs *ingressFronts) reconcileShared(ctx context.Context, s *model.Snapshot,
 		return fs.delete(ctx, Front)
 	}
 	f := ingressFront{name: Front, ports: httpPorts(routes.UsualPorts), nodes: nodes}
+	if plan.Port(routes.IngressPort(true)).HTTP3 {
+		f.ports = append(f.ports, http3Port)
+	}
 	for _, c := range s.Controllers {
 		if c.Placement != model.AtOwnAddress {
 			f.ports = append(f.ports, streamPorts(s, c)...)

@@ -30,6 +30,9 @@ func httpPorts(targets routes.Ports) (all []frontPort) {
 	return all
 }
 
+// http3Port is the UDP port beside that for HTTPS, and has the same target.
+var http3Port = frontPort{"http3", model.UDP, 443, 443}
+
 // streamPorts returns the ports for tcp-services and udp-services of a class, which may be nil.
 func streamPorts(s *model.Snapshot, c *model.Controller) (all []frontPort) {
 	if c == nil {
@@ -48,7 +51,8 @@ func streamPorts(s *model.Snapshot, c *model.Controller) (all []frontPort) {
 func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort {
 	all := slices.DeleteFunc(slices.Clone(have), func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
-		return model.FirstStreamTarget <= target && target <= model.LastStreamTarget &&
+		stream := model.FirstStreamTarget <= target && target <= model.LastStreamTarget
+		return (stream || f.class == "" && p.Name == http3Port.name) &&
 			!slices.ContainsFunc(f.ports, func(want frontPort) bool { return want.name == p.Name })
 	})
 	for i, want := range f.ports {

@@ -99,6 +99,17 @@ func TestOnlyIngressPodsHaveRoomForRequestBodies(t *testing.T) {
 	}
 }
 
+func TestHTTP3OpensAUDPPortBesideHTTPS(t *testing.T) {
+	all := installation{values: "ingress: {http3: true, hostPorts: true}"}.objects(t)
+	p := get[*corev1.Service](t, all, "Service minato-system/minato-ingress").Spec.Ports[2]
+	pod := get[*appsv1.Deployment](t, all, "Deployment minato-system/minato-ingress").Spec.Template.Spec
+	c := pod.Containers[0].Ports[3]
+	if got := fmt.Sprintln(p.Protocol, p.Port, &p.TargetPort, c.Protocol, c.HostPort, c.ContainerPort); got !=
+		"UDP 443 10443 UDP 443 10443\n" {
+		t.Errorf("the Service and the pods have %s", got)
+	}
+}
+
 func TestMistakesInAClassAreRefused(t *testing.T) {
 	for class, want := range map[string]string{
 		"tcpPorts: [443]":                      "/tcpPorts/0",

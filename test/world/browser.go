@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -53,10 +54,13 @@ func BrowseIn(t testing.TB, ns netns.NS, url string, flags ...string) *Browser {
 	t.Cleanup(func() { Eventually(t, browserTime, func() error { return os.RemoveAll(profile) }) })
 	argv := append([]string{
 		"--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
-		"--disable-sync", "--disable-quic",
+		"--disable-sync",
 		"--disable-background-networking", "--disable-component-update", "--window-size=1300,900",
 		"--user-data-dir=" + profile, "--remote-debugging-port=0", "--remote-allow-origins=http://127.0.0.1",
 	}, flags...)
+	if !slices.Contains(flags, "--enable-quic") {
+		argv = append(argv, "--disable-quic")
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, program, append(argv, "about:blank")...)
 	cmd.Env = append(os.Environ(), "XDG_CACHE_HOME="+profile, "XDG_CONFIG_HOME="+profile, "TMPDIR="+profile)

@@ -59,6 +59,9 @@ spec:
   ports: # the proxies have these targets even where another program has port 80 or 443 of the node
   - {name: http, port: 80, targetPort: {{ .target | default 10080 }}{{ with $fixed.http }}, nodePort: {{ . }}{{ end }}}
   - {name: https, port: 443, targetPort: {{ if .target }}{{ add1 .target }}{{ else }}10443{{ end }}{{ with $fixed.https }}, nodePort: {{ . }}{{ end }}}
+  {{- if .values.http3 }}
+  - {name: http3, port: 443, protocol: UDP, targetPort: 10443}
+  {{- end }}
   {{- range .streams }}
   - {name: {{ .name }}, port: {{ .containerPort }}, protocol: {{ .protocol }}}
   {{- end }}

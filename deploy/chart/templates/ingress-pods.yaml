@@ -24,6 +24,7 @@
 {{- if not $gateways }}{{ $args = append $args "--gateway-api=false" }}{{ end }}
 {{- $http := dict "name" "http" "containerPort" 10080 }}
 {{- $https := dict "name" "https" "containerPort" 10443 }}
+{{- $http3 := dict "name" "http3" "containerPort" 10443 "protocol" "UDP" }}
 {{- $streams := list }}
 {{- range $protocol, $ports := dict "tcp" $values.tcpPorts "udp" $values.udpPorts }}
   {{- range $ports }}
@@ -35,11 +36,13 @@
   {{- $args = append $args "--ingress-host-ports" }}
   {{- $_ := set $http "hostPort" 80 }}
   {{- $_ := set $https "hostPort" 443 }}
+  {{- $_ := set $http3 "hostPort" 443 }}
 {{- end }}
 {{- $workload := dict "root" $ "values" $values "workload" "ingress" "name" $name "namespace" $.Release.Namespace
   "class" $class "selector" $selector "args" $args "reads" (ternary (list "nodes") list $values.hostPorts)
   "rules" (print (include "minato.ingressRules" .) "\n" (include "minato.eventRules" .))
-  "streams" $streams "ports" (concat (list $http $https (dict "name" "metrics" "containerPort" 10249)) $streams) }}
+  "streams" $streams "ports" (concat (list $http $https (dict "name" "metrics" "containerPort" 10249)) $streams
+    (ternary (list $http3) list (not (empty $values.http3)))) }}
 ---
 {{ include "minato.workload" $workload }}
 {{- if $gateways }}

@@ -1,5 +1,11 @@
 package filter
 
+import (
+	"cmp"
+
+	"minato/internal/model"
+)
+
 // setHeaders changes the headers of a response as the rule's policy wants it.
 func setHeaders(x *exchange) {
 	h, status, policy := &x.response.Header, x.response.Status, x.policy
@@ -19,6 +25,9 @@ func setHeaders(x *exchange) {
 	if x.rule != nil && x.rule.HSTS != "" && x.secure {
 		h.Set("Strict-Transport-Security", x.rule.HSTS)
 	}
+	if twin := x.in.Conn.HasTwin; twin != nil && twin.Load() {
+		x.offerHTTP3()
+	}
 	if x.share != nil && x.share.CORS != nil {
 		addCORS(x, x.share.CORS)
 	} else if policy.CORS != nil {
@@ -37,6 +46,19 @@ func setHeaders(x *exchange) {
 	}
 	if len(values) > 0 || policy.Snippet != nil {
 		x.changeResponse(values)
+	}
+}
+
+// offerHTTP3 names the UDP port, unless the client has come through another port, such as a NodePort. Browsers remember
+// it for an hour.
+func (x *exchange) offerHTTP3() {
+	public, offer := "443", `h3=":443"; ma=3600`
+	if x.gateway != nil && x.gateway.PublicText != public {
+		public = x.gateway.PublicText
+		offer = `h3=":` + public + `"; ma=3600`
+	}
+	if _, port := model.SplitHost(x.in.Host); cmp.Or(port, "443") == public {
+		x.response.Header.Set("Alt-Svc", offer)
 	}
 }
 

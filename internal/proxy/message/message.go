@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unsafe"
 
@@ -99,8 +100,10 @@ type Conn struct {
 	Session    *Session // nil without TLS
 	// Gateway is the port that has accepted the connection; nil for the ports of Ingresses.
 	Gateway *GatewayPort
-	HTTP2   bool
-	Limited *connlimit.TCPConn // may be closed between requests; nil if its listener has no limit
+	HTTP2   bool // or HTTP/3, whose streams also share a connection and its buffer
+	// HasTwin says whether the same port serves HTTP/3 now; nil if it never does.
+	HasTwin *atomic.Bool
+	Limited *connlimit.Slot // may be closed between requests; nil if its listener has no limit
 }
 
 // GatewayPort is a port of a Gateway. Its Target may later belong to another port, but its connections never do.

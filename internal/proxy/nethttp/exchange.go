@@ -59,7 +59,7 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	if h.Serve(r.Context(), &x.request, x); !x.complete {
 		panic(http.ErrAbortHandler)
 	}
-	if r.ProtoMajor == 2 {
+	if r.ProtoMajor >= 2 {
 		clear(r.Header) // the last bytes of the response may still wait for the client
 	}
 	*x = exchange{}

@@ -1,5 +1,6 @@
 // Package nethttp is the engine of Go's standard library, as server and as client. It speaks HTTP/2, and also HTTP/1.1
-// if the administrator prefers it to package http1. It writes the names of headers in their usual case.
+// if the administrator prefers it to package http1. It writes the names of headers in their usual case. HTTP/3 is
+// spoken by quic-go, whose requests and responses are those of net/http too.
 package nethttp
 
 import (

@@ -129,7 +129,7 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 		}
 		name := portName{now.Ref.ObjectName, p.Number}
 		port := &table.Port{Number: p.Target, Owner: name.gateway, Public: p.Number, Controller: now.Parameters,
-			TLS: true} // see Uncertified
+			HTTP3: p.HTTP3, TLS: true} // see Uncertified
 		for _, l := range listeners {
 			if l.Port == p.Number && l.Protocol.Proxied() && l.Valid {
 				c.addListener(port, l)

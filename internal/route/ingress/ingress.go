@@ -190,6 +190,7 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 		Health: healthRule(probed)}
 	secure := plain
 	secure.Number, secure.TLS, secure.HasPassthrough = HTTPSPort, true, c.passthroughs > 0
+	secure.HTTP3 = class.WantsHTTP3()
 	return t.With(&plain).With(&secure)
 }
 

@@ -70,6 +70,7 @@ type Port struct {
 	Owner     model.ObjectName
 	Public    uint16
 	TLS       bool
+	HTTP3     bool // the same Number is also served over UDP
 	Listeners Hosts[*Listener]
 	// Controller has the settings for connections, and for requests without a rule. At the port of a Gateway, they count
 	// for all requests. It is nil unless the port belongs to a class that was taken over, or has parameters.

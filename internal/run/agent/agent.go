@@ -138,6 +138,7 @@ func (a *agent) start() (err error) {
 	a.Run("events", a.warnings.RunForNode)
 	a.builder.Update(func(b *source.Batch) {
 		b.Policy.IngressPolicy, b.Policy.TrustsProxies = a.IngressPolicy, a.Ingress.TrustsProxies()
+		b.Policy.ProxyProtocol = len(a.Ingress.ProxyProtocol) > 0
 		b.Policy.AgentService = model.ServiceName{Namespace: a.AgentNamespace, Name: model.AgentServiceName}
 		b.Policy.GatewayClass = model.DefaultGatewayClass
 		b.LoadBalancing = a.LoadBalancing

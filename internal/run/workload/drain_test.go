@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"net/netip"
 	"testing"
 	"time"
@@ -43,18 +44,20 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 		state          bool
 		other          string // the node of another ready pod
 		balanced       bool   // by a load balancer with policy Local
+		port           uint16 // default: 53
 		unready, local bool
 	}{
 		"UDP flows must move":                 {protocol: model.UDP, state: terminating, other: "b", unready: true},
 		"UDP flows have nowhere to go":        {protocol: model.UDP, state: terminating},
+		"those of HTTP/3 end by themselves":   {protocol: model.UDP, state: terminating, other: "b", port: 28000},
 		"TCP needs no help":                   {protocol: model.TCP, state: terminating, other: "b"},
 		"it ends without being deleted":       {protocol: model.TCP, state: ready, other: "b", unready: true},
 		"the last one of a node":              {protocol: model.TCP, state: ready, other: "b", balanced: true, local: true},
 		"the node has another one":            {protocol: model.TCP, state: terminating, other: "a", balanced: true},
 		"the last one of a node, deleted too": {protocol: model.UDP, other: "b", balanced: true, local: true},
 	} {
-		backends := []model.Backend{{Addr: netip.AddrPortFrom(self, 53), Protocol: c.protocol, NodeName: "a",
-			Ready: c.state, Serving: true, Terminating: !c.state}}
+		backends := []model.Backend{{Addr: netip.AddrPortFrom(self, cmp.Or(c.port, 53)), Protocol: c.protocol,
+			NodeName: "a", Ready: c.state, Serving: true, Terminating: !c.state}}
 		if c.other != "" {
 			backends = append(backends, model.Backend{Addr: netip.MustParseAddrPort("[fd00::3]:53"), Protocol: c.protocol,
 				NodeName: c.other, Ready: true, Serving: true})

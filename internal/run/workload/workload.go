@@ -244,7 +244,7 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	i := w.Ingress
 	w.builder.Update(func(b *source.Batch) {
 		b.Policy.IngressPolicy, b.Policy.IngressClass, b.Policy.TrustsProxies = i.IngressPolicy, i.Class, i.TrustsProxies()
-		b.Policy.GatewayClass = i.Class
+		b.Policy.GatewayClass, b.Policy.ProxyProtocol = i.Class, len(i.ProxyProtocol) > 0
 	})
 	c.Ingress = &node.Ingress{Settings: i.Settings, Domain: w.Domain, FrontPorts: statuswriter.FrontPorts,
 		Grace: lastRequests, Pod: &proxy.Pod{Service: i.Service}, OnChange: w.targets.Notify, Budget: limits.Budget}

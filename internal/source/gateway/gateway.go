@@ -134,8 +134,9 @@ func (j *join) joinGateway() *model.Gateway {
 			l.Handshake = g.Parameters.TLS.Handshake
 		}
 	}
-	g.Conditions = j.gatewayConditions(g, own, refusal)
 	j.graph.assign(j.vertex, append(groups, j.joinPorts(g)...)...)
+	offerHTTP3(g)
+	g.Conditions = j.gatewayConditions(g, own, refusal)
 	return g
 }
 

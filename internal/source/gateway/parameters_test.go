@@ -115,6 +115,30 @@ func TestAClassWithUnusableParametersIsRefusedWithItsGateways(t *testing.T) {
 	}
 }
 
+func TestHTTP3GivesWayAndSaysSo(t *testing.T) {
+	const udp = ", {name: udp, port: 443, protocol: UDP}"
+	for _, c := range []struct {
+		listeners, data, why string
+		flag                 bool
+	}{
+		{https + ", " + http, "", "", false},
+		{https + udp, "", "a UDP listener has that port", false},
+		{https, "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/8", "PROXY protocol", false},
+		{https, "", "--proxy-protocol is given", true},
+		{https, "ssl-protocols: TLSv1.2", "needs TLSv1.3", false},
+	} {
+		b := source.NewBuilder()
+		b.Update(func(b *source.Batch) { b.Policy.ProxyProtocol = c.flag })
+		s := fill(t, b, class, secret(t, "cert"), gateway("edge", c.listeners, ownParameters),
+			configMap("p", "use-http3: 'true', "+c.data))
+		accepted, _ := gatewayIn(s, "default").Conditions.Get(model.Accepted)
+		if text := textOf(s); strings.Contains(text, "udp-443 target") != (c.why == "") || strings.Contains(text, "udp-80") ||
+			!accepted.True || !strings.Contains(accepted.Message, c.why) {
+			t.Errorf("want %q, got %v in\n%s", c.why, accepted, text)
+		}
+	}
+}
+
 func TestEmptyParametersSwitchNothingOn(t *testing.T) {
 	got := *gatewayIn(fill(t, source.NewBuilder(), classWith(""), gateway("a/edge", http, ownParameters),
 		configMap("a/p", "")), "a").Parameters

@@ -44,6 +44,28 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 	return claimed
 }
 
+// offerHTTP3 gives HTTP/3 to the ports with HTTPS, if the parameters ask for it. A UDP listener keeps its port.
+func offerHTTP3(g *model.Gateway) {
+	if !g.Parameters.WantsHTTP3() {
+		return
+	}
+	secure, taken := map[uint16]bool{}, map[uint16]bool{}
+	for _, l := range g.AllListeners() {
+		secure[l.Port] = secure[l.Port] || l.Protocol == model.ListenHTTPS && (l.Valid || l.Uncertified)
+		taken[l.Port] = taken[l.Port] || l.Protocol == model.ListenUDP && l.Valid
+	}
+	g.Parameters = new(*g.Parameters) // they may be those of the last snapshot
+	for i, p := range g.Ports {
+		if !p.Proxied || !secure[p.Number] {
+			continue
+		}
+		if g.Ports[i].HTTP3 = !taken[p.Number]; taken[p.Number] {
+			g.Parameters.Findings.Add(model.SettingIgnored.Findingf("key use-http3 has no effect at port %d, because a UDP "+
+				"listener has that port", p.Number))
+		}
+	}
+}
+
 // wins reports whether the Gateway gets a target port. Any namespace can edit the Service of its own Gateway, so a
 // contested port stays with the only Service whose endpoints have it: minato writes those. Otherwise nobody gets it.
 func (j *join) wins(claim model.ObjectRef, port uint16) bool {

@@ -12,12 +12,12 @@ import (
 	"minato/internal/model"
 )
 
-// The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx.
+// The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx, which lacks use-http3.
 const (
 	// TrustKeys say who may name the client.
 	TrustKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
 	// ConnectionKeys count before the proxy knows the host of a request.
-	ConnectionKeys = "client-header-timeout keep-alive use-proxy-protocol"
+	ConnectionKeys = "client-header-timeout keep-alive use-http3 use-proxy-protocol"
 
 	parameterKeys = TrustKeys + " " + ConnectionKeys + " client-body-timeout " +
 		"proxy-connect-timeout proxy-read-timeout proxy-send-timeout ssl-ciphers ssl-protocols " +
@@ -48,6 +48,11 @@ type Barred struct {
 // TrustByFlags bars the TrustKeys if the administrator has chosen the proxies in front for the whole process.
 var TrustByFlags = Barred{TrustKeys, "--trusted-proxies or --proxy-protocol is given, and decides instead"}
 
+// BalancedByFlag bars HTTP/3 behind the load balancers of --proxy-protocol.
+var BalancedByFlag = Barred{"use-http3", "--proxy-protocol is given, and " + noProxyHeader}
+
+const noProxyHeader = "QUIC cannot carry the header of the PROXY protocol"
+
 // ReadParameters reads ConfigMaps whose keys override those of the ones before. It never fails: Unprotected of the
 // result says why nothing may be served, and Findings has the other keys that do not work as they are written.
 func ReadParameters(all ...ParameterMap) *model.Controller {
@@ -60,6 +65,14 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 		p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
 	}
 	p.Backends = p.Backends.OrTimeouts(keys.Policy.Upstream)
+	switch on := keys.flag("use-http3"); {
+	case on && g.Edge.ProxyProtocol:
+		keys.problem("use-http3", "it has no effect beside use-proxy-protocol, because %s", noProxyHeader)
+	case on && g.TLS.Versions == model.OnlyTLS12:
+		keys.problem("use-http3", "it has no effect, because HTTP/3 needs TLSv1.3 in ssl-protocols")
+	default:
+		p.HTTP3 = on
+	}
 
 	// The readers also fill in the defaults of ingress-nginx, so only these parts are taken.
 	c := &model.Controller{Parameters: p, Maps: g.Maps, Placement: model.AtOnlyAddress, Connections: g.Connections,

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"minato/internal/model"
@@ -37,8 +36,10 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 			for i, endpoints := range slices.Collect(chunks) {
 				slice := add(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
 				slice.Endpoints = endpoints
-				slice.Ports = []discoveryv1.EndpointPort{
-					{Name: new(p.Name()), Port: new(int32(p.Target)), Protocol: new(corev1.ProtocolTCP)}}
+				for _, p := range p.WithUDP() {
+					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: new(p.Name()), Port: new(int32(p.Target)),
+						Protocol: new(front.Protocol(p.Protocol))})
+				}
 			}
 		}
 	}

@@ -219,7 +219,11 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	spec, old := &svc.Spec, svc.Spec.Ports
 	spec.Type, spec.Selector, spec.ExternalName, spec.Ports = corev1.ServiceTypeLoadBalancer, nil, "", nil
 	spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
+	var all []model.GatewayPort
 	for _, p := range ports {
+		all = append(all, p.WithUDP()...)
+	}
+	for _, p := range all {
 		port := corev1.ServicePort{Name: p.Name(), Port: int32(p.Number), TargetPort: intstr.FromInt32(int32(p.Number)),
 			Protocol: front.Protocol(p.Protocol)}
 		if p.Proxied { // Local keeps the client's address

@@ -24,6 +24,7 @@ type Budget struct {
 	quick   atomic.Int64
 	tight   atomic.Bool // half is held, so somebody may have too much for a quick claim
 	sockets sockets
+	limits  *Limits // that it belongs to
 	refused [resources]atomic.Uint64
 	log     *slog.Logger
 	warning rate.Sometimes

@@ -61,8 +61,10 @@ const usualFiles = 1024
 // For makes the limits for a number of files, and for the memory that clients may use.
 func For(files int, memory int64, log *slog.Logger) *Limits {
 	s := shares[proxies]
-	return &Limits{files: files, memory: memory, log: log, groups: map[string]*group{},
+	l := &Limits{files: files, memory: memory, log: log, groups: map[string]*group{},
 		Budget: newBudget(files/s.part/s.files, memory/2, log)} // the rest is for connections, and for garbage
+	l.Budget.limits = l
+	return l
 }
 
 // memoryPerConnection is four times what a connection needs with TLS and an unfinished request.
@@ -115,7 +117,7 @@ func (g *group) enter(client netip.Addr) bool {
 		if c := g.evict(client); c != nil {
 			g.evicted++
 			g.mu.Unlock()
-			c.Close()
+			c.evict()
 			g.mu.Lock()
 			continue
 		}
@@ -187,7 +189,9 @@ func (l *listener) Accept() (net.Conn, error) {
 		}
 		leave := sync.OnceFunc(func() { l.group.leave(client) })
 		if t, ok := c.(*net.TCPConn); ok {
-			return &TCPConn{TCPConn: t, leave: leave, group: l.group, client: client}, nil
+			counted := &TCPConn{t, Slot{leave: leave, group: l.group, client: client}}
+			counted.evict = func() { counted.Close() }
+			return counted, nil
 		}
 		return OnClose(c.(Socket), leave), nil
 	}

@@ -5,14 +5,21 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// TCPConn is a counted connection with all methods of net.TCPConn. It is in use until the first call of Rest, so only
-// a server that reports its requests loses idle connections. Use and Rest may be called on nil.
+// TCPConn is a counted connection with all methods of net.TCPConn.
 type TCPConn struct {
 	*net.TCPConn
+	Slot
+}
+
+// Slot is the place of a connection within the limits. It is in use until the first call of Rest, so only a server that
+// reports its requests loses idle connections. Use and Rest may be called on nil.
+type Slot struct {
+	evict  func() // closes the connection
 	leave  func()
 	group  *group
 	client netip.Addr
@@ -22,7 +29,7 @@ type TCPConn struct {
 	all, own *list.Element
 }
 
-// The special values of TCPConn.uses.
+// The special values of Slot.uses.
 const (
 	idle   = -1
 	closed = math.MinInt32 / 2
@@ -32,10 +39,10 @@ const (
 const relist = 100 * time.Millisecond
 
 // Use begins a request. It returns false if the connection is closed, so that no response could be sent.
-func (c *TCPConn) Use() bool { return c == nil || c.uses.Add(1) > idle }
+func (c *Slot) Use() bool { return c == nil || c.uses.Add(1) > idle }
 
 // Rest ends a request, or the first use.
-func (c *TCPConn) Rest(now time.Time) {
+func (c *Slot) Rest(now time.Time) {
 	if c == nil || c.uses.Add(-1) != idle || time.Duration(now.UnixNano()-c.listed.Load()).Abs() < relist {
 		return
 	}
@@ -48,17 +55,35 @@ func (c *TCPConn) Rest(now time.Time) {
 
 // Close closes the connection and makes room for another one.
 func (c *TCPConn) Close() error {
-	defer c.leave()
+	c.uses.Store(closed)
+	defer c.Release()
+	return c.TCPConn.Close()
+}
+
+// Release makes room for another connection. It may be called again.
+func (c *Slot) Release() {
 	c.uses.Store(closed)
 	c.group.mu.Lock()
 	c.group.idle.remove(c)
 	c.group.mu.Unlock()
-	return c.TCPConn.Close()
+	c.leave()
+}
+
+// Connect counts a connection that has no socket of its own among those of the HTTP proxies. It returns nil at a limit.
+// closeConn is called if the connection has to make room.
+func (b *Budget) Connect(from netip.Addr, closeConn func()) *Slot {
+	g, client := b.limits.group(proxies), Client(from)
+	if !g.enter(client) {
+		return nil
+	}
+	s := &Slot{leave: sync.OnceFunc(func() { g.leave(client) }), group: g, client: client}
+	s.evict = func() { closeConn(); s.Release() }
+	return s
 }
 
 // evict returns the idle connection that makes room for a client; nil if there is none. A client with many connections
 // loses its own, or it could push out those of others before their first requests. The mutex is held.
-func (g *group) evict(client netip.Addr) (c *TCPConn) {
+func (g *group) evict(client netip.Addr) (c *Slot) {
 	if g.clients[client] > g.limit/8 {
 		c = g.idle.oldest(g.idle.byClient[client])
 	}
@@ -74,7 +99,7 @@ type idleConns struct {
 	byClient map[netip.Addr]*list.List
 }
 
-func (i *idleConns) push(c *TCPConn, now time.Time) {
+func (i *idleConns) push(c *Slot, now time.Time) {
 	if c.listed.Store(now.UnixNano()); c.all != nil {
 		i.all.MoveToBack(c.all)
 		i.byClient[c.client].MoveToBack(c.own)
@@ -89,7 +114,7 @@ func (i *idleConns) push(c *TCPConn, now time.Time) {
 	c.all, c.own = i.all.PushBack(c), i.byClient[c.client].PushBack(c)
 }
 
-func (i *idleConns) remove(c *TCPConn) {
+func (i *idleConns) remove(c *Slot) {
 	if c.all == nil {
 		return
 	}
@@ -103,9 +128,9 @@ func (i *idleConns) remove(c *TCPConn) {
 }
 
 // oldest marks the first idle connection of a list as closed, and returns it. The list may be nil.
-func (i *idleConns) oldest(among *list.List) *TCPConn {
+func (i *idleConns) oldest(among *list.List) *Slot {
 	for among != nil && among.Len() > 0 {
-		c := among.Front().Value.(*TCPConn)
+		c := among.Front().Value.(*Slot)
 		if i.remove(c); c.uses.CompareAndSwap(idle, closed) {
 			return c
 		}

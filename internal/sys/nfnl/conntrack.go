@@ -77,19 +77,38 @@ func (c *Conn) Flows(f Family, protocol uint8, yield func(Flow)) error {
 	return wrap(err, "list flows")
 }
 
+// FlowOfReply returns the flow whose replies go from one address and port to another.
+func (c *Conn) FlowOfReply(protocol uint8, from, to netip.AddrPort) (flow Flow, err error) {
+	f := FamilyOf(from.Addr())
+	req := tuple(ctaTupleReply, f, protocol, from, to, portsOf(from, to))
+	err = c.request(conntrack|ctGet, 0, f, req, func(b []byte) { flow = decodeFlow(f, b) })
+	return flow, wrap(err, "look up flow from %s to %s", to, from)
+}
+
+func portOf(typ uint16, a netip.AddrPort) attrs {
+	return attr(typ, binary.BigEndian.AppendUint16(nil, a.Port()))
+}
+
+func portsOf(from, to netip.AddrPort) attrs {
+	return slices.Concat(portOf(ctaProtoSrcPort, from), portOf(ctaProtoDstPort, to))
+}
+
+// tuple encodes one direction of a flow.
+func tuple(typ uint16, f Family, protocol uint8, from, to netip.AddrPort, ports attrs) attrs {
+	src, dst := uint16(ctaIPv4Src), uint16(ctaIPv4Dst)
+	if f == IPv6 {
+		src, dst = ctaIPv6Src, ctaIPv6Dst
+	}
+	return nested(typ, nested(ctaTupleIP, attr(src, from.Addr().AsSlice()), attr(dst, to.Addr().AsSlice())),
+		nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports))
+}
+
 // DeleteFlow deletes a flow from connection tracking, so that its next packet counts as a new connection. It is not an
 // error if the flow has already ended.
 func (c *Conn) DeleteFlow(flow Flow) error {
-	src, dst := uint16(ctaIPv4Src), uint16(ctaIPv4Dst)
-	if flow.Family == IPv6 {
-		src, dst = ctaIPv6Src, ctaIPv6Dst
-	}
-	port := func(typ uint16, a netip.AddrPort) attrs {
-		return attr(typ, binary.BigEndian.AppendUint16(nil, a.Port()))
-	}
-	ports := slices.Concat(port(ctaProtoSrcPort, flow.Src), port(ctaProtoDstPort, flow.Dst))
+	ports := portsOf(flow.Src, flow.Dst)
 	ping := func(id uint16, echoRequest uint8) attrs {
-		return slices.Concat(port(id, flow.Src), u8(id+1, echoRequest), u8(id+2, 0))
+		return slices.Concat(portOf(id, flow.Src), u8(id+1, echoRequest), u8(id+2, 0))
 	}
 	switch flow.Protocol {
 	case unix.IPPROTO_ICMP:
@@ -97,10 +116,7 @@ func (c *Conn) DeleteFlow(flow Flow) error {
 	case unix.IPPROTO_ICMPV6:
 		ports = ping(ctaProtoICMP6ID, 128)
 	}
-	req := slices.Concat(nested(ctaTupleOrig,
-		nested(ctaTupleIP, attr(src, flow.Src.Addr().AsSlice()), attr(dst, flow.Dst.Addr().AsSlice())),
-		nested(ctaTupleProto, u8(ctaProtoNum, flow.Protocol), ports)),
-		u32(ctaID, flow.ID))
+	req := slices.Concat(tuple(ctaTupleOrig, flow.Family, flow.Protocol, flow.Src, flow.Dst, ports), u32(ctaID, flow.ID))
 	err := c.request(conntrack|ctDelete, unix.NLM_F_ACK, flow.Family, req, func([]byte) {})
 	return wrap(ignoreMissing(err), "delete flow from %s to %s", flow.Src, flow.Dst)
 }

@@ -83,6 +83,10 @@ func (p passage) listens(port uint16) bool {
 	r, all, host := p.r, cause.ListenersAt(p.g, port, p.to.Protocol), p.to.Host()
 	readsRequests := p.l != nil && p.l.Valid && slices.Contains(p.l.Protocol.RouteKinds(), model.KindHTTPRoute)
 	switch {
+	case p.to.Protocol == model.UDP &&
+		slices.ContainsFunc(p.g.Ports, func(at model.GatewayPort) bool { return at.HTTP3 && at.Number == port }):
+		p.path.Serves = true
+		r.Reason = fmt.Sprintf("%s answers HTTP/3 at port %d, with the routes of HTTPS", p.g.Ref, port)
 	case len(all) == 0:
 		r.Refuse("%s has no listener for port %d/%s", p.g.Ref, port, r.Protocol)
 		r.Advise("its listeners are %s", cause.ListenerList(p.g))
