@@ -10,7 +10,7 @@
 //	TestConnections  what a connection through a Service costs
 //	TestPolicies     what NetworkPolicies cost a change of a pod and a connection, beside kube-router's engine
 //	TestDNS          what a question costs
-//	TestIngress      what a request, a TLS handshake and an idle connection cost an Ingress proxy
+//	TestIngress      what a request (also over HTTP/3), a TLS handshake and an idle connection cost an Ingress proxy
 //	TestGateway      how soon a new HTTPRoute works, whether edits lose requests, and what routes and requests cost
 //	TestNewName      from a new Service to the first answer with its address
 //	TestBGP          how soon two routers have all routes, the speaker's memory, and what one change costs

@@ -36,7 +36,6 @@ func httpProxies(t *testing.T) []httpProxy {
 	if _, err := proxy.DefaultCertificate(cert); err != nil {
 		t.Fatal(err)
 	}
-	findProgram(t, "h2load", "--version", "Debian's package nghttp2-client")
 	nginxVersion := findProgram(t, "nginx", "-V", "the package nginx of conda-forge, or Debian's older one")
 	all := []httpProxy{minatoProxy(t, cert), nginx(t, cert, nginxVersion), haproxy(cert), traefik(cert)}
 	all = slices.DeleteFunc(all, func(p httpProxy) bool { return !peer{name: p.name}.wanted() })

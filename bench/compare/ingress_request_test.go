@@ -46,9 +46,13 @@ func requestCases() (all []requestCase) {
 	return all
 }
 
-func compareRequests(t *testing.T, proxies []httpProxy, cases []requestCase) {
+func printRequestHeader() {
 	printHeader("routes", "clients", "bytes", "protocol", "proxy", "CPU for a request", "to nginx", "to Traefik", "p99",
 		"to nginx", "PSS MB")
+}
+
+func compareRequests(t *testing.T, proxies []httpProxy, cases []requestCase) {
+	printRequestHeader()
 	for len(cases) > 0 {
 		routes := cases[0].routes
 		n := slices.IndexFunc(cases, func(c requestCase) bool { return c.routes != routes })
@@ -58,18 +62,19 @@ func compareRequests(t *testing.T, proxies []httpProxy, cases []requestCase) {
 		t.Run(fmt.Sprintf("routes=%d", routes), func(t *testing.T) {
 			s := newSite(t, proxies, routes)
 			for _, c := range cases[:n] {
-				s.printRequests(t, c)
+				s.printRequests(t, c, s.measureRequests)
 			}
 		})
 		cases = cases[n:]
 	}
 }
 
-func (s *site) printRequests(t *testing.T, c requestCase) {
+func (s *site) printRequests(t *testing.T, c requestCase,
+	measure func(*testing.T, runningProxy, requestCase) (time.Duration, []time.Duration)) {
 	cpu, p99, memory := samples{}, samples{}, samples{}
 	for range *rounds {
 		for _, p := range s.proxies {
-			used, latencies := s.measureRequests(t, p, c)
+			used, latencies := measure(t, p, c)
 			cpu.add(p.name, float64(used.Microseconds())/float64(len(latencies)))
 			p99.add(p.name, at(latencies, 0.99).Seconds()*1000)
 			memory.add(p.name, p.proportionalKB(t, "Pss")/1024)

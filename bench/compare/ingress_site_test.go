@@ -49,8 +49,14 @@ func newEmptySite(t *testing.T, routes int) *site {
 }
 
 func newSite(t *testing.T, proxies []httpProxy, routes int) *site {
+	return newSiteWith(t, proxies, routes, func(*feed.Server) {})
+}
+
+// newSiteWith lets change set further objects before the proxies start.
+func newSiteWith(t *testing.T, proxies []httpProxy, routes int, change func(*feed.Server)) *site {
 	s := newEmptySite(t, routes)
 	api := withIngresses(size{1, 1}.api(), routes)
+	change(api)
 	for _, p := range proxies {
 		args := func(kubeconfig, dir string) []string { return p.args(routes, kubeconfig, dir) }
 		s.proxies = append(s.proxies, runningProxy{p, s.start(t, peer{name: p.name, args: args}.onOneProcessor(), api)})

@@ -43,13 +43,18 @@ func TestIngress(t *testing.T) {
 	requests := selectCases(requestCases(), pattern, &names)
 	handshakes := selectCases(handshakeCases(), pattern, &names)
 	idle := selectCases(idleCases(t), pattern, &names)
-	if len(requests)+len(handshakes)+len(idle) == 0 {
+	overQUIC := selectCases(http3Cases(), pattern, &names)
+	if len(requests)+len(handshakes)+len(idle)+len(overQUIC) == 0 {
 		t.Fatalf("-cases matches none of these:\n%s", strings.Join(names, "\n"))
 	}
 	proxies := httpProxies(t)
 	raiseFileLimit(t)
 	if len(requests) > 0 {
+		findProgram(t, "h2load", "--version", "Debian's package nghttp2-client")
 		t.Run("request", func(t *testing.T) { compareRequests(t, proxies, requests) })
+	}
+	if len(overQUIC) > 0 {
+		t.Run("http3", func(t *testing.T) { compareHTTP3(t, proxies, overQUIC) })
 	}
 	if len(handshakes) > 0 {
 		t.Run("handshake", func(t *testing.T) { compareHandshakes(t, proxies, handshakes) })
