@@ -52,6 +52,7 @@ func compareHTTP3(t *testing.T, proxies []httpProxy, cases []requestCase) {
 		}
 	}
 	s := newSiteWith(t, proxies, 1, func(api *feed.Server) {
+		api.Selectors = true // or the watch of one ConfigMap gets all of them
 		class := ingressClass()
 		class.Spec.Parameters = &networkingv1.IngressClassParametersReference{Kind: "ConfigMap", Name: "parameters",
 			Scope: new(networkingv1.IngressClassParametersReferenceScopeNamespace), Namespace: new(namespace)}
