@@ -34,6 +34,12 @@ type Connections struct {
 	NoHTTP2     bool
 }
 
+// The defaults of Connections, which are those of ingress-nginx.
+const (
+	DefaultIdle    = 75 * time.Second
+	DefaultSilence = time.Minute // for Head and Body
+)
+
 // The ports at which the proxies of nodes listen for classes with their own addresses. As with Gateways, the socket of
 // a connection says whose it is, and the Service in front is the only record of its ports.
 const (

@@ -20,6 +20,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/nethttp"
+	"minato/internal/route"
 	"minato/internal/sys/nfnl"
 	"minato/internal/sys/wake"
 )
@@ -85,25 +86,24 @@ func (a *acceptor) serveUDP(wanted context.Context, twin *udpTwin) error {
 	a.server.udp.report(a.server, twin, nil)
 	twin.open.Store(true)
 	defer twin.open.Store(false)
-	defer context.AfterFunc(wanted, func() { twin.open.Store(false) })()
+	life, end := context.WithCancel(a.life)
+	defer end()
+	defer context.AfterFunc(wanted, func() {
+		twin.open.Store(false)
+		select {
+		case <-a.stopping: // it has its own grace
+		default:
+			time.AfterFunc(min(cfg.Grace, leastGrace), end) // the Service is about to lose its port
+		}
+	})()
 	key, _ := x509.MarshalPKCS8PrivateKey(cfg.Default.PrivateKey) // New has checked it
-	engine := nethttp.HTTP3{Handler: a.front.chain, Silence: cfg.Timeouts.Client, Log: cfg.Log, Linger: a.lingering,
+	engine := nethttp.HTTP3{Handler: a.front.chain, Silence: cfg.Timeouts.Client, Log: cfg.Log, Budget: cfg.Budget,
 		TLS: newTerminator(a.front.plan, cfg.Default, a.server.staples).forQUIC(),
-		Key: sha256.Sum256(fmt.Appendf(key, "minato resets at port %d", twin.at.Port())),
+		Key: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", twin.at)),
 		Admit: func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*nethttp.QUICClient, error) {
 			return a.admitQUIC(ctx, twin, peer, closeConn)
 		}}
-	return engine.Serve(a.life, wanted, socket)
-}
-
-// lingering is 0 unless the acceptor stops. If only HTTP/3 is turned off, the Service is about to lose its port.
-func (a *acceptor) lingering() time.Duration {
-	select {
-	case <-a.stopping:
-		return a.linger
-	default:
-		return 0
-	}
+	return engine.Serve(life, wanted, socket)
 }
 
 var errTooManyConnections = errors.New("there are too many connections")
@@ -128,9 +128,10 @@ func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.Addr
 	return &nethttp.QUICClient{Context: context.WithValue(ctx, helloKey{}, hello),
 		Head: cmp.Or(settings.Head, s.cfg.Timeouts.Client), Idle: cmp.Or(settings.Idle, s.cfg.Timeouts.Idle),
 		Describe: func(state tls.ConnectionState) *message.Conn {
-			slot.Rest(time.Now())
+			slot.Opened(time.Now())
 			about := &message.Conn{Socket: from, Peer: peer.Addr(), PeerText: peer.Addr().String(), PeerPort: peer.Port(),
-				LocalPort: twin.at.Port(), Gateway: a.gateway, TLS: true, HTTP2: true, HasTwin: &twin.open, Limited: slot}
+				LocalPort: twin.at.Port(), Gateway: a.gateway, TLS: true, HTTP2: true, HasTwin: &twin.open,
+				Limited: &slot.Slot}
 			hello.describe(about, &state)
 			return about
 		}}, nil
@@ -148,6 +149,21 @@ func (t *terminator) forQUIC() *tls.Config {
 		return own, err
 	}
 	return config
+}
+
+// missingUDPPort says why no client of a pod can use the HTTP/3 that its class asks for; empty if they can.
+func (s *Server) missingUDPPort() string {
+	if s.cfg.Pod == nil || !s.Plan().Port(route.IngressPort(true)).HTTP3 {
+		return ""
+	}
+	front := s.newest.Load().Service(s.cfg.Pod.Service)
+	if front == nil || slices.ContainsFunc(front.Ports, func(p model.Port) bool {
+		return p.Protocol == model.UDP && p.Port == route.UsualPorts.HTTPS
+	}) {
+		return ""
+	}
+	return fmt.Sprintf("HTTP/3 is not served, because Service %s has no UDP port 443; set the chart's value "+
+		"ingress.http3=true", front.Name)
 }
 
 // udpPorts has what the UDP ports of a Server share.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
@@ -104,10 +105,7 @@ func TestHTTP3IsOfferedOnlyOnRequest(t *testing.T) {
 			t.Errorf("Alt-Svc is %q", got)
 		}
 		s.apply(with(""))
-		<-c.Context().Done()
-		if _, told := errors.AsType[*quic.ApplicationError](context.Cause(c.Context())); !told {
-			t.Errorf("the connection has ended with %v", context.Cause(c.Context()))
-		}
+		awaitFarewell(t, c)
 		awaitUDP(t, addr, false)
 		if got := s.altSvc(t, "https://a.test/"); got != "" {
 			t.Errorf("without the key, Alt-Svc is %q", got)
@@ -200,9 +198,11 @@ func TestHTTP3CountsForTheLimitOfConnections(t *testing.T) {
 	s.open(target, withParameters(secureSite(t, target, saying(t, "web")), withHTTP3))
 	idle := mustDialQUIC(t, s.secure)
 	begins(t, "before", do(t, overQUIC(idle), http.MethodGet, "https://a.test/", nil), "200 web")
-	var others []*connlimit.Slot
+	var others []*connlimit.Handshake
 	eventually(t, "the idle connection makes room", func() bool {
 		if slot := limits.Budget.Connect(loopback, func() {}); slot != nil {
+			slot.Opened(time.Now())
+			slot.Use()
 			others = append(others, slot)
 			return false
 		}
@@ -221,7 +221,8 @@ func TestAStoppingProxyFinishesItsRequestsOverHTTP3(t *testing.T) {
 		<-proceed
 		io.WriteString(w, large)
 	})), withHTTP3))
-	res, err := overQUIC(mustDialQUIC(t, s.secure)).Get("https://a.test/")
+	client := overQUIC(mustDialQUIC(t, s.secure))
+	res, err := client.Get("https://a.test/")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,6 +232,9 @@ func TestAStoppingProxyFinishesItsRequestsOverHTTP3(t *testing.T) {
 		refusal, _ := errors.AsType[*quic.TransportError](err)
 		return refusal != nil && refusal.ErrorCode == quic.ConnectionRefused
 	})
+	if _, err := client.Get("https://a.test/"); !rejected(err) {
+		t.Errorf("a further request gets %v", err)
+	}
 	close(proceed)
 	if body, err := io.ReadAll(res.Body); string(body) != large {
 		t.Errorf("got %d bytes, %v", len(body), err)

@@ -28,6 +28,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -116,8 +117,8 @@ func (c *Config) defaults() error {
 		c.OnChange = func() {}
 	}
 	for d, value := range map[*time.Duration]time.Duration{
-		&c.Timeouts.Connect: 5 * time.Second, &c.Timeouts.Backend: time.Minute, &c.Timeouts.Client: time.Minute,
-		&c.Timeouts.Idle: 75 * time.Second, &c.Grace: leastGrace,
+		&c.Timeouts.Connect: 5 * time.Second, &c.Timeouts.Backend: time.Minute, &c.Timeouts.Client: model.DefaultSilence,
+		&c.Timeouts.Idle: model.DefaultIdle, &c.Grace: leastGrace,
 	} {
 		if *d == 0 {
 			*d = value
@@ -230,10 +231,8 @@ func (s *Server) Problem() string {
 			all = append(all, problem)
 		}
 	}
-	if problem := s.state.Load().problem; problem != "" {
-		all = append([]string{problem}, all...)
-	}
-	return strings.Join(all, "; ")
+	all = append(append([]string{s.state.Load().problem}, all...), s.missingUDPPort())
+	return strings.Join(slices.DeleteFunc(all, func(problem string) bool { return problem == "" }), "; ")
 }
 
 func (s *Server) setState(n state) {

@@ -62,6 +62,7 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 		maps.Copy(stale, w.referrers[reference{kind: toDefaultCertificate}])
 	}
 	if w.renewControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets)) { // rare, and usually for all Ingresses
+		w.gateways.Touch(model.ObjectRef{Kind: gateway.KindStreams})
 		for name, i := range w.Ingresses.known {
 			if w.Policy.AdoptAll || i.Class == "" || w.Policy.TakesOver(i.Class) {
 				stale[name] = struct{}{}

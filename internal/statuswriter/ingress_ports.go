@@ -30,8 +30,8 @@ func httpPorts(targets routes.Ports) (all []frontPort) {
 	return all
 }
 
-// http3Port is the UDP port beside that for HTTPS, and has the same target.
-var http3Port = frontPort{"http3", model.UDP, 443, 443}
+// http3Port is the UDP port beside that for HTTPS, and has the same target. minato deletes it by this name.
+var http3Port = frontPort{"minato-http3", model.UDP, 443, 443}
 
 // streamPorts returns the ports for tcp-services and udp-services of a class, which may be nil.
 func streamPorts(s *model.Snapshot, c *model.Controller) (all []frontPort) {

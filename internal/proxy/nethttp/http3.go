@@ -17,9 +17,14 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"minato/internal/proxy/message"
+	"minato/internal/sys/connlimit"
+	"minato/internal/sys/wake"
 )
 
 // HTTP3 serves the clients at one UDP socket. It accepts no early data (0-RTT), which anybody could replay.
+//
+// It accepts the streams itself, because http3.Server would let each connection hold 128 unfinished heads without
+// asking anybody. The price is that it cannot say GOAWAY; it rejects the requests instead, and clients repeat those.
 type HTTP3 struct {
 	Handler message.Handler
 	TLS     *tls.Config
@@ -28,10 +33,8 @@ type HTTP3 struct {
 	// Key stays the same across processes, so that clients learn at once that a new one lacks their connections.
 	Key     [32]byte
 	Silence time.Duration // in which a client sends or takes nothing of a request
-	// Linger is called after the stop, and says how long a connection may wait for a request before it is told to leave.
-	// Chromium fails a request if GOAWAY arrives just before it is sent, and that is least likely right after another.
-	Linger func() time.Duration
-	Log    *slog.Logger
+	Budget  *connlimit.Budget
+	Log     *slog.Logger
 }
 
 // QUICClient is a client that was admitted.
@@ -42,22 +45,25 @@ type QUICClient struct {
 	Describe func(tls.ConnectionState) *message.Conn
 }
 
-// quicConn is a connection with a server of its own, because only a whole server can say GOAWAY.
+// quicConn is a connection from its admission on.
 type quicConn struct {
 	*QUICClient
 	client
-	conn     *quic.Conn
-	abort    context.Context // ends when the connection must be closed
-	leave    context.CancelFunc
-	requests atomic.Int32
+	conn    *quic.Conn
+	abort   context.Context // ends when the connection must be closed
+	streams atomic.Int32
+	ended   atomic.Pointer[time.Time] // the last stream
 }
 
 type quicKey struct{}
 
+// streamMemory is what a stream needs for the largest head, whose buffer doubles, and for its goroutine.
+const streamMemory = 80 << 10
+
 // firstWindow is what a client may send before any request has claimed memory. It grows with an upload.
 const firstWindow = 128 << 10
 
-// Serve accepts clients until stop ends. It then refuses new ones, tells the others to leave, and returns when their
+// Serve accepts clients until stop ends. It then refuses new ones and new requests, and returns when the running
 // requests have ended, or life has. The caller closes the socket afterwards.
 func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
 	transport := &quic.Transport{Conn: socket, StatelessResetKey: (*quic.StatelessResetKey)(&h.Key),
@@ -109,67 +115,107 @@ func peerOf(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(peer.Addr().Unmap(), peer.Port())
 }
 
-// quiet is how long a connection that leaves must have sent nothing. QUIC does not say whether the end of the last
-// response has arrived, but it would send a lost one again.
-const quiet = time.Second
-
 // serveConn returns when the connection has ended. Its client is always told so, because UDP has no reset.
 func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	c := conn.Context().Value(quicKey{}).(*quicConn)
 	c.conn, c.about = conn, c.Describe(conn.ConnectionState().TLS)
-	closeConn := func() { _ = conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "") }
-	defer closeConn()
-	defer context.AfterFunc(c.abort, closeConn)()
-	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.Head, IdleTimeout: c.Idle,
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if stop.Err() != nil {
-				c.leave()
-			}
-			h.serveRequest(c, w, r)
-		}),
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
+	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.Head,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {
 			return context.WithValue(ctx, clientKey{}, &c.client)
 		}}
-	var leaving context.Context
-	leaving, c.leave = context.WithCancel(c.abort)
-	defer c.leave()
-	defer context.AfterFunc(stop, func() { time.AfterFunc(h.Linger(), c.leave) })()
-	defer context.AfterFunc(leaving, func() {
-		go func() { c.awaitQuiet(); closeConn() }()
-		_ = server.Shutdown(c.abort) // it says GOAWAY, and ends with the connection
-	})()
-	if err := server.ServeQUICConn(conn); err != nil {
+	raw, err := server.NewRawServerConn(conn)
+	if err != nil {
 		h.Log.Debug("ingress: connection closed", "client", conn.RemoteAddr(), "error", err)
+		return
+	}
+	running.Go(func() {
+		for s, err := conn.AcceptUniStream(c.abort); err == nil; s, err = conn.AcceptUniStream(c.abort) {
+			running.Go(func() { raw.HandleUnidirectionalStream(s) })
+		}
+	})
+	running.Go(func() {
+		for s, err := conn.AcceptStream(c.abort); err == nil; s, err = conn.AcceptStream(c.abort) {
+			claim, ok := h.Budget.TakeMemory(connlimit.Holder{Client: c.about.Socket}, streamMemory)
+			if c.streams.Add(1); !ok || stop.Err() != nil {
+				c.streams.Add(-1)
+				claim.Release()
+				reject(s)
+				continue
+			}
+			running.Go(func() {
+				raw.HandleRequestStream(s)
+				claim.Release()
+				c.ended.Store(new(time.Now()))
+				c.streams.Add(-1)
+			})
+		}
+	})
+	c.awaitIdle(stop)
+	c.awaitQuiet()
+}
+
+// reject tells the client that nothing was done for a request, so that it may send it again (RFC 9114, section 4.1.1).
+func reject(s *quic.Stream) {
+	s.ReleaseStreamCredit()
+	s.CancelRead(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
+	s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
+}
+
+// awaitIdle returns when the connection has had no request for too long, or must end. The timer of http3.Server would
+// keep the memory of a closed connection for as long.
+func (c *quicConn) awaitIdle(stop context.Context) {
+	for left := c.Idle; left > 0; {
+		select {
+		case <-stop.Done():
+			return
+		case <-c.abort.Done():
+			return
+		case <-time.After(left):
+		}
+		if c.streams.Load() > 0 {
+			left = c.Idle
+		} else if last := c.ended.Load(); last != nil {
+			left = c.Idle - time.Since(*last)
+		} else {
+			return
+		}
 	}
 }
 
+// A connection that leaves must have sent nothing for the time quiet. QUIC does not say whether the end of the last
+// response has arrived, but it would send a lost one again. A client that keeps it talking gets quietTries.
+const (
+	quiet      = time.Second
+	quietTries = 5
+)
+
 // awaitQuiet returns when no request is left, and the last response has arrived.
 func (c *quicConn) awaitQuiet() {
-	for {
-		busy, sent := c.requests.Load() > 0, c.conn.ConnectionStats().PacketsSent
-		select {
-		case <-c.abort.Done():
+	for tries := 0; tries < quietTries; tries++ {
+		busy, sent := c.streams.Load() > 0, c.conn.ConnectionStats().PacketsSent
+		switch {
+		case wake.Sleep(c.abort, quiet) != nil:
 			return
-		case <-time.After(quiet):
-		}
-		if !busy && c.requests.Load() == 0 && sent == c.conn.ConnectionStats().PacketsSent {
+		case busy || c.streams.Load() > 0:
+			tries = -1
+		case sent == c.conn.ConnectionStats().PacketsSent:
 			return
 		}
 	}
 }
 
 func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request) {
-	c.requests.Add(1)
-	defer c.requests.Add(-1)
 	if peerOf(c.conn.RemoteAddr()).Addr() != c.about.Peer { // QUIC lets a client move, but only one address was admitted
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}
 	delete(r.Header, "Host") // quic-go has compared it with r.Host
 	findBody(w, r, h.Silence)
-	if serve(h.Handler, w, r, h.Silence); w.Header().Get("Connection") == "close" {
-		c.leave()
-	}
+	serve(h.Handler, w, r, h.Silence)
 }
 
 // findBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other

@@ -135,7 +135,7 @@ func (j *join) joinGateway() *model.Gateway {
 		}
 	}
 	j.graph.assign(j.vertex, append(groups, j.joinPorts(g)...)...)
-	offerHTTP3(g)
+	offerHTTP3(j, g)
 	g.Conditions = j.gatewayConditions(g, own, refusal)
 	return g
 }

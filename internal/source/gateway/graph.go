@@ -20,6 +20,7 @@ const (
 	KindSecret    = "Secret"
 	KindConfigMap = "ConfigMap"
 	KindNamespace = "Namespace"
+	KindStreams   = "Streams" // all ports of udp-services; it has no name
 )
 
 // Cluster gives a Graph the objects outside of the Gateway API, and says which classes it serves.
@@ -30,6 +31,7 @@ type Cluster struct {
 	CAs         func(configMap model.ObjectName) (der [][]byte, problem string)
 	Labels      func(namespace string) map[string]string
 	Parameters  func(configMap model.ObjectName) (_ nginx.ParameterMap, read bool)
+	HasStream   func(udpPort uint16) bool // whether udp-services has it; a pod listens at that very port
 
 	Class string // the only one of minato's classes that is served; empty: all are
 	// AdoptAll serves every Gateway, and takes missing certificates and CAs for valid. It is for reading clusters and

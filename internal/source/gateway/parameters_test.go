@@ -203,3 +203,25 @@ func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T)
 		}
 	}
 }
+
+func TestHTTP3GivesWayToUDPServicesAtItsTargetPort(t *testing.T) {
+	b := source.NewBuilder()
+	b.Update(func(b *source.Batch) {
+		b.Policy.IngressPolicy = model.IngressPolicy{TakeOverClass: "nginx", TakeOverConfigMap: "none",
+			TakeOverFlags: "--udp-services-configmap=edge/udp"}
+	})
+	uid := gatewayIn(fill(t, source.NewBuilder(), class, gateway("edge", https)), "default").UID
+	fill(t, b, class, secret(t, "cert"), gateway("edge", https, ownParameters), configMap("p", "use-http3: 'true'"),
+		front("edge", uid, "{port: 443, targetPort: 28015}"))
+	for _, port := range []string{"53", "28015", "54"} {
+		b.Update(func(b *source.Batch) {
+			b.Headers.Set(source.Headers(&corev1.ConfigMap{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "edge", Name: "udp"}, Data: map[string]string{port: "game/server:1"}}))
+		})
+		g := gatewayIn(b.Current(), "default")
+		accepted, _ := g.Conditions.Get(model.Accepted)
+		if taken := port == "28015"; g.Ports[0].HTTP3 == taken || strings.Contains(accepted.Message, "udp-services") != taken {
+			t.Errorf("with a stream at port %s, the Gateway has %+v and %q", port, g.Ports, accepted.Message)
+		}
+	}
+}

@@ -44,8 +44,8 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 	return claimed
 }
 
-// offerHTTP3 gives HTTP/3 to the ports with HTTPS, if the parameters ask for it. A UDP listener keeps its port.
-func offerHTTP3(g *model.Gateway) {
+// offerHTTP3 gives HTTP/3 to the ports with HTTPS, if the parameters ask for it. Other users of UDP keep theirs.
+func offerHTTP3(j *join, g *model.Gateway) {
 	if !g.Parameters.WantsHTTP3() {
 		return
 	}
@@ -55,13 +55,20 @@ func offerHTTP3(g *model.Gateway) {
 		taken[l.Port] = taken[l.Port] || l.Protocol == model.ListenUDP && l.Valid
 	}
 	g.Parameters = new(*g.Parameters) // they may be those of the last snapshot
+	j.read(model.ObjectRef{Kind: KindStreams})
 	for i, p := range g.Ports {
-		if !p.Proxied || !secure[p.Number] {
-			continue
+		ignore := func(why string) {
+			g.Parameters.Findings.Add(model.SettingIgnored.Findingf("key use-http3 has no effect at port %d, because %s",
+				p.Number, why))
 		}
-		if g.Ports[i].HTTP3 = !taken[p.Number]; taken[p.Number] {
-			g.Parameters.Findings.Add(model.SettingIgnored.Findingf("key use-http3 has no effect at port %d, because a UDP "+
-				"listener has that port", p.Number))
+		switch {
+		case !p.Proxied || !secure[p.Number]:
+		case taken[p.Number]:
+			ignore("a UDP listener has that port")
+		case j.HasStream(p.Target):
+			ignore("udp-services has its targetPort; change that in the Gateway's Service")
+		default:
+			g.Ports[i].HTTP3 = true
 		}
 	}
 }

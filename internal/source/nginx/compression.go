@@ -14,6 +14,12 @@ const compressedTypes = "text/css text/javascript text/plain text/x-component fo
 	"application/atom+xml application/rss+xml application/xhtml+xml application/vnd.ms-fontobject " +
 	"application/x-font-ttf application/x-web-app-manifest+json"
 
+// The default levels.
+const (
+	gzipLevel   = 1
+	brotliLevel = 4
+)
+
 // readCompression reads the keys for gzip and brotli.
 func (g *Global) readCompression(keys *reader) {
 	encoding := func(on, name string, level, highest, length int, types string) *model.Encoding {
@@ -28,8 +34,8 @@ func (g *Global) readCompression(keys *reader) {
 		}
 		return e
 	}
-	c := &model.Compression{Gzip: encoding("use-gzip", "gzip", 1, 9, 256, compressedTypes),
-		Brotli: encoding("enable-brotli", "brotli", 4, 11, 20, compressedTypes+" application/xml+rss")}
+	c := &model.Compression{Gzip: encoding("use-gzip", "gzip", gzipLevel, 9, 256, compressedTypes),
+		Brotli: encoding("enable-brotli", "brotli", brotliLevel, 11, 20, compressedTypes+" application/xml+rss")}
 	if agents := keys.text("gzip-disable"); agents != "" {
 		if agents == "msie6" { // nginx's name for these
 			agents = `MSIE [4-6]\.`

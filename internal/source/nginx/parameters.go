@@ -26,8 +26,9 @@ const (
 )
 
 // ceilings are the defaults of the keys that spend connections and CPU time, which all Gateways share.
-var ceilings = map[string]int{"keep-alive": 75, "client-header-timeout": 60, "client-body-timeout": 60,
-	"gzip-level": 1, "brotli-level": 4}
+var ceilings = map[string]int{"keep-alive": int(model.DefaultIdle.Seconds()),
+	"client-header-timeout": int(model.DefaultSilence.Seconds()),
+	"client-body-timeout":   int(model.DefaultSilence.Seconds()), "gzip-level": gzipLevel, "brotli-level": brotliLevel}
 
 // ParameterMap is a ConfigMap that a class or a Gateway names as its parameters.
 type ParameterMap struct {

@@ -16,6 +16,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"minato/internal/sys/heap"
 )
@@ -99,6 +100,8 @@ type group struct {
 	name  string
 	limit int
 	log   *slog.Logger
+
+	handshakes atomic.Int64 // see Budget.Connect
 
 	mu      sync.Mutex
 	open    int

@@ -148,3 +148,21 @@ minato_listener_refused_total{listener="health"} 1
 		t.Error(err)
 	}
 }
+
+func TestHandshakesOfQUICGetAnEighthOfTheConnections(t *testing.T) {
+	b := For(256, 1<<30, slog.New(slog.DiscardHandler)).Budget // 64 connections
+	connect := func(n int) *Handshake { return b.Connect(netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}), func() {}) }
+	var all []*Handshake
+	for h := connect(0); h != nil; h = connect(len(all)) {
+		all = append(all, h)
+	}
+	if len(all) != 8 {
+		t.Fatalf("%d handshakes run at once", len(all))
+	}
+	all[0].Opened(time.Now())
+	all[0].Release()
+	all[1].Release()
+	if connect(1) == nil || connect(2) == nil || connect(3) != nil {
+		t.Error("two handshakes have ended, and must make room for two")
+	}
+}

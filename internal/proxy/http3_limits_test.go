@@ -1,0 +1,112 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
+	"github.com/quic-go/quic-go/quicvarint"
+
+	"minato/internal/model"
+	"minato/internal/sys/connlimit"
+)
+
+// rejected reports whether a client was told that it may send its request again.
+func rejected(err error) bool {
+	if s, ok := errors.AsType[*quic.StreamError](err); ok {
+		return s.ErrorCode == quic.StreamErrorCode(http3.ErrCodeRequestRejected)
+	}
+	h, ok := errors.AsType[*http3.Error](err)
+	return ok && h.ErrorCode == http3.ErrCodeRequestRejected
+}
+
+// beginHead opens a stream, and sends only the start of a HEADERS frame.
+func beginHead(t *testing.T, c *quic.Conn) *quic.Stream {
+	s, err := c.OpenStream()
+	if err == nil {
+		_, err = s.Write(quicvarint.Append([]byte{1}, 30<<10))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestUnfinishedHeadsOfHTTP3UseUpOnlyTheShareOfTheirClient(t *testing.T) {
+	limits := connlimit.For(1<<10, 16<<20, slog.New(slog.DiscardHandler))
+	s := startSite(t, func(c *Config) { c.Budget = limits.Budget })
+	s.apply(classSite(t, saying(t, "web"), withHTTP3))
+	greedy := mustDialQUIC(t, s.secure)
+	var last *quic.Stream
+	for range 100 {
+		last = beginHead(t, greedy)
+	}
+	if _, err := last.Read(make([]byte, 1)); !rejected(err) {
+		t.Fatalf("the last stream gets %v", err)
+	}
+	other, err := dialQUICFrom(t, "127.0.1.7", s.secure)
+	if err != nil {
+		t.Fatal(err)
+	}
+	begins(t, "another client", do(t, overQUIC(other), http.MethodGet, "https://a.test/", nil), "200 web")
+	greedy.CloseWithError(0, "")
+	eventually(t, "the share is free again", func() bool { return tryQUIC(t, s.secure, "a.test", nil) == "200 web" })
+}
+
+func TestTheTimeoutsOfParametersHoldForHTTP3(t *testing.T) {
+	s, target := startSite(t, nil), freeTarget(t)
+	s.open(target, withParameters(secureSite(t, target, saying(t, "web")),
+		withHTTP3+", keep-alive: '1', client-header-timeout: '1'"))
+	c := mustDialQUIC(t, s.secure)
+	_, err := beginHead(t, c).Read(make([]byte, 1))
+	if reset, _ := errors.AsType[*quic.StreamError](err); reset == nil ||
+		reset.ErrorCode != quic.StreamErrorCode(http3.ErrCodeRequestIncomplete) {
+		t.Errorf("an unfinished head gets %v", err)
+	}
+	awaitFarewell(t, c)
+}
+
+// awaitFarewell waits until the server has closed a connection, and has said so.
+func awaitFarewell(t *testing.T, c *quic.Conn) {
+	t.Helper()
+	eventually(t, "the end of the connection", func() bool { return c.Context().Err() != nil })
+	if _, told := errors.AsType[*quic.ApplicationError](context.Cause(c.Context())); !told {
+		t.Errorf("the connection has ended with %v", context.Cause(c.Context()))
+	}
+}
+
+func TestAnEndlessResponseDoesNotKeepHTTP3On(t *testing.T) {
+	s, target := startSite(t, nil), freeTarget(t)
+	gateway := secureSite(t, target, backend(t, func(w http.ResponseWriter, r *http.Request) {
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	}))
+	s.open(target, withParameters(gateway, withHTTP3))
+	c := mustDialQUIC(t, s.secure)
+	client := overQUIC(c)
+	client.Timeout = 0
+	res, err := client.Get("https://a.test/")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	s.apply(withParameters(gateway, ""))
+	awaitFarewell(t, c)
+	awaitUDP(t, s.secure, false)
+}
+
+func TestAPodReportsThatItsServiceLacksTheUDPPort(t *testing.T) {
+	s := startSite(t, func(c *Config) { c.Pod = &Pod{Service: model.ServiceName{Namespace: "default", Name: "front"}} })
+	for ports, lacks := range map[string]bool{"": true, ", {name: b, port: 443, protocol: UDP}": false} {
+		s.apply(classSite(t, saying(t, "web"), withHTTP3), "---\n{apiVersion: v1, kind: Service, metadata: {name: front}, "+
+			"spec: {clusterIP: 10.96.0.9, ports: [{name: a, port: 443}"+ports+"]}}\n")
+		if got := s.Problem(); strings.Contains(got, "has no UDP port 443") != lacks {
+			t.Errorf("with the further ports %q, the problem is %q", ports, got)
+		}
+	}
+}
