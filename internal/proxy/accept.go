@@ -44,7 +44,7 @@ type acceptor struct {
 	opening    context.Context // of connections that have no engine yet
 	endOpening context.CancelFunc
 	unopened   sync.WaitGroup // these connections, and the listeners
-	served     sync.WaitGroup // the connections that have their goroutine here
+	served     sync.WaitGroup // the connections that do not belong to net/http
 }
 
 func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.GatewayPort,
@@ -84,7 +84,7 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 	}
 }
 
-// serve takes a connection through its layers, and returns when it has ended or belongs to net/http.
+// serve takes a connection through its layers, and gives it to an engine.
 func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) {
 	closeSocket := func() { socket.Close() }
 	keep := context.AfterFunc(a.opening, closeSocket)
@@ -107,12 +107,14 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 		return
 	}
 	opened()
-	defer socket.Close()
-	defer context.AfterFunc(a.life, closeSocket)()
+	a.served.Add(1)
+	forget := context.AfterFunc(a.life, closeSocket)
+	ended := func() { forget(); socket.Close(); a.served.Done() }
 	if c.passthrough != nil {
+		defer ended()
 		a.front.chain.PassThrough(a.life, c.Conn, c.about, c.passthrough, c.terminated)
 	} else {
-		c.engines.own.Serve(a.life, c.Conn, c.about)
+		c.engines.own.Serve(a.life, c.Conn, c.about, ended)
 	}
 }
 

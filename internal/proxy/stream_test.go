@@ -206,7 +206,8 @@ func TestAShortAnswerIsWrittenOnce(t *testing.T) {
 func (w *world) overPipe(c net.Conn) {
 	about := &message.Conn{Peer: loopback, PeerText: loopback.String()}
 	if engine != route.EngineStandard {
-		go (&http1.Server{Handler: w.chain, Silence: wait, Idle: wait, Log: w.cfg.Log}).Serve(w.t.Context(), c, about)
+		engine := &http1.Server{Handler: w.chain, Silence: wait, Idle: wait, Log: w.cfg.Log}
+		go engine.Serve(w.t.Context(), c, about, func() {})
 		return
 	}
 	s := nethttp.NewServer(w.t.Context(), w.chain, wait, wait, wait, w.cfg.Log)

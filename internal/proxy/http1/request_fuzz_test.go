@@ -59,7 +59,7 @@ func forward(t *testing.T, input string, pieces []byte) (requests []accepted, to
 		if _, err := w.Respond(&message.Response{Status: http.StatusOK, Body: message.Bytes(number)}); err != nil {
 			t.Error(err)
 		}
-	}).Serve(t.Context(), client, &message.Conn{})
+	}).Serve(t.Context(), client, &message.Conn{}, func() {})
 	return requests, backend.String(), client.written.String()
 }
 

@@ -67,7 +67,7 @@ func relay(t *testing.T, answer string, pieces []byte, s situation) relayed {
 		if _, err := w.Respond(&res); err != nil {
 			outcome = "broken"
 		}
-	}).Serve(t.Context(), client, &message.Conn{})
+	}).Serve(t.Context(), client, &message.Conn{}, func() {})
 	if c.idle.kept() > 0 {
 		if outcome != "closed" {
 			t.Fatalf("the connection is kept, but the response is %s", outcome)

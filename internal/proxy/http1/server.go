@@ -37,6 +37,7 @@ type conn struct {
 	server *Server
 	about  *message.Conn
 	life   context.Context
+	ended  func()
 	state  atomic.Int32
 	watch  watch
 	first  [1]byte // of a request, if it was read before its time
@@ -103,22 +104,33 @@ const (
 
 var exchanges = sync.Pool{New: func() any { return &exchange{in: bufio.NewReaderSize(nil, smallBlockSize)} }}
 
-// Serve answers the requests of a connection until it ends, and closes it. Requests are cancelled when ctx ends.
-func (s *Server) Serve(ctx context.Context, socket net.Conn, about *message.Conn) {
-	c := &conn{Conn: socket, server: s, about: about, life: ctx}
+// Serve answers the requests of a connection until it ends, closes it, and calls ended. It returns earlier if the
+// connection goes idle. Requests are cancelled when ctx ends.
+func (s *Server) Serve(ctx context.Context, socket net.Conn, about *message.Conn, ended func()) {
+	c := &conn{Conn: socket, server: s, about: about, life: ctx, ended: ended}
 	c.watch.init(ctx, c)
 	s.track(c, true)
+	c.serve(cmp.Or(s.Head, s.Silence))
+}
+
+// serve waits for a request, and serves its burst. A new goroutine waits for the next one, because the stack of this
+// one has grown to several times the size that waiting needs.
+func (c *conn) serve(limit time.Duration) {
+	open := false
 	defer func() {
 		if p := recover(); p != nil {
-			s.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
+			c.server.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
+		}
+		if open {
+			go c.serve(c.server.Idle - c.server.busyTime())
+			return
 		}
 		c.watch.cancel()
 		c.Close()
-		s.track(c, false)
+		c.server.track(c, false)
+		c.ended()
 	}()
-	for limit := cmp.Or(s.Head, s.Silence); c.await(limit) && c.serveBurst(); {
-		limit = s.Idle - s.busyTime()
-	}
+	open = c.await(limit) && c.serveBurst()
 }
 
 // busyTime is how long a connection keeps its memory between requests.

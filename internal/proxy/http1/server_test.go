@@ -48,7 +48,7 @@ func TestWhenConnectionsEnd(t *testing.T) {
 					w.Respond(&message.Response{Status: http.StatusOK})
 				})
 				client, socket := net.Pipe()
-				go s.Serve(t.Context(), socket, &message.Conn{})
+				go s.Serve(t.Context(), socket, &message.Conn{}, func() {})
 				go func() {
 					for _, text := range c.texts {
 						if text != "" {
@@ -81,7 +81,7 @@ func TestTheBodyIsAskedForWhenTheHandlerReadsIt(t *testing.T) {
 		before = client.written.String()
 		io.ReadAll(r.Body.Stream)
 		after = client.written.String()
-	}).Serve(t.Context(), client, &message.Conn{})
+	}).Serve(t.Context(), client, &message.Conn{}, func() {})
 	if before != "" || after != "HTTP/1.1 100 Continue\r\n\r\n" {
 		t.Errorf("%q before the read, %q after it", before, after)
 	}
@@ -89,7 +89,7 @@ func TestTheBodyIsAskedForWhenTheHandlerReadsIt(t *testing.T) {
 
 func TestTheRefusalOfAHEADRequestHasNoBody(t *testing.T) {
 	client := &script{text: "HEAD / HTTP/1.1\r\n\r\n"}
-	newServer(t, nil).Serve(t.Context(), client, &message.Conn{})
+	newServer(t, nil).Serve(t.Context(), client, &message.Conn{}, func() {})
 	if got := client.written.String(); !strings.HasPrefix(got, "HTTP/1.1 400 ") || !strings.HasSuffix(got, "\r\n\r\n") {
 		t.Errorf("%q", got)
 	}

@@ -298,6 +298,7 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	if err := sockets.Ready(); err != nil {
 		cfg.Log.Warn("the replaced agent was not told to end", "error", err)
 	}
+	a.Run("free memory", heap.ReturnWhenIdle)
 	a.Run("startup probe", func(ctx context.Context) error {
 		a.settle(usual)
 		return a.answerProbes(ctx)

@@ -2,6 +2,7 @@ package heap
 
 import (
 	"context"
+	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
@@ -32,6 +33,7 @@ func ReturnWhenIdle(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 			if c.due(readHeap()) {
+				runtime.GC() // a sync.Pool gives up its buffers only at the second collection
 				debug.FreeOSMemory()
 			}
 		}
