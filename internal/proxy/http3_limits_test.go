@@ -110,3 +110,38 @@ func TestAPodReportsThatItsServiceLacksTheUDPPort(t *testing.T) {
 		}
 	}
 }
+
+func TestAConnectionOfHTTP3EndsThatAChangedGatewayWouldRefuse(t *testing.T) {
+	s, target := startSite(t, nil), freeTarget(t)
+	cert, _ := newCertificate(t, "a.test")
+	with := func(tls string) []string {
+		return []string{secretOf(t, "a", cert), trusting(cert), routeTo("g", "HTTPRoute", "r", to("web")),
+			serviceAt("web", saying(t, "web")),
+			withParameters(gatewayWith(tls, "g", 443, target, httpsListener("", "a")), withHTTP3)}
+	}
+	s.open(target, with("")...)
+	c := mustDialQUIC(t, s.secure)
+	client := overQUIC(c)
+	begins(t, "before", do(t, client, http.MethodGet, "https://a.test/", nil), "200 web")
+	s.apply(with("frontend: {default: {validation: {" + caRefs + "}}}")...)
+	begins(t, "afterwards", do(t, client, http.MethodGet, "https://a.test/", nil), "421")
+	awaitFarewell(t, c)
+}
+
+func TestAnUploadOverHTTP3IsToldToContinue(t *testing.T) {
+	s := startSite(t, nil)
+	s.apply(classSite(t, saying(t, "web"), withHTTP3))
+	stream, err := (&http3.Transport{}).NewClientConn(mustDialQUIC(t, s.secure)).OpenRequestStream(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, _ := http.NewRequest(http.MethodPost, "https://a.test/", nil)
+	r.Header.Set("Expect", "100-continue")
+	r.ContentLength, r.Body = 3, http.NoBody
+	if err := stream.SendRequestHeader(r); err != nil {
+		t.Fatal(err)
+	}
+	if res, err := stream.ReadResponse(); err != nil || res.StatusCode != http.StatusContinue {
+		t.Errorf("got %v, %v", res, err)
+	}
+}

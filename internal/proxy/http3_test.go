@@ -200,7 +200,8 @@ func TestHTTP3CountsForTheLimitOfConnections(t *testing.T) {
 	begins(t, "before", do(t, overQUIC(idle), http.MethodGet, "https://a.test/", nil), "200 web")
 	var others []*connlimit.Handshake
 	eventually(t, "the idle connection makes room", func() bool {
-		if slot := limits.Budget.Connect(loopback, func() {}); slot != nil {
+		from := netip.AddrFrom4([4]byte{192, 0, 2, byte(len(others))})
+		if slot := limits.Budget.Connect(from, func() {}); slot != nil {
 			slot.Opened(time.Now())
 			slot.Use()
 			others = append(others, slot)

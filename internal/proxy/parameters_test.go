@@ -143,6 +143,7 @@ func TestMistakesInTheParametersOfAClassTrustNobodyAndAnOldReferenceClosesNothin
 		t.Errorf("without ranges, the shared port has %+v", edge)
 	}
 	s.apply(strings.Replace(classSite(t, web, ""), "scope: Namespace, namespace: default, ", "", 1))
+	eventually(t, "listening", s.Listening)
 	begins(t, "without a namespace", do(t, s.client(true, nil), http.MethodGet, "https://a.test/", nil), "200 web")
 }
 

@@ -78,6 +78,7 @@ func TestObjectsThatWouldTakeTooMuchAreRefused(t *testing.T) {
 		{"steps in regular", largeIngress(one, numbered(10, "/#"+strings.Repeat(`\pL`, 1000)))},
 		{"steps in regular", largeIngress(one, numbered(10, "/#"+strings.Repeat(`[B-\x{1e942}]`, 100)))},
 		{"steps in regular", withAnnotations("canary-by-header-pattern", strings.Repeat("a{1000}", 3000))},
+		{"steps in regular", withAnnotations("canary-by-header-pattern", strings.Repeat(`\pL{990}`, 10))},
 	} {
 		text, err := json.Marshal(c.object)
 		if err != nil {

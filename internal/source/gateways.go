@@ -80,7 +80,7 @@ type CAObject struct {
 	problem string
 
 	data    map[string]string // for those that name it as their parameters
-	missing string            // why there is no such ConfigMap; empty if there is
+	missing string            // why these cannot be read; empty if they can
 }
 
 // NoCAs stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's answer.
@@ -91,7 +91,7 @@ func NoCAs(name model.ObjectName, refused error) *CAObject {
 
 // CAs converts a ConfigMap that has certificates in its key ca.crt.
 func CAs(o *corev1.ConfigMap) *CAObject {
-	out := &CAObject{Name: NameOf(o), data: o.Data}
+	out := &CAObject{Name: NameOf(o), data: o.Data, missing: binaryKeys(o)}
 	text := withoutBOMs(append([]byte(o.Data["ca.crt"]), o.BinaryData["ca.crt"]...))
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil {

@@ -19,6 +19,7 @@ type HeadersObject struct {
 	problem string // why some of them are missing
 
 	data    map[string]string // for the settings of a class, which read it in their own ways
+	binary  string            // see binaryKeys
 	missing bool
 	refused bool // it is missing, because it may not be read
 }
@@ -31,7 +32,7 @@ func NoHeaders(name model.ObjectName, refused error) *HeadersObject {
 
 // Headers converts a ConfigMap whose keys are names of headers.
 func Headers(o *corev1.ConfigMap) *HeadersObject {
-	out := &HeadersObject{Name: NameOf(o), data: o.Data}
+	out := &HeadersObject{Name: NameOf(o), data: o.Data, binary: binaryKeys(o)}
 	var unusable []string
 	for _, name := range slices.Sorted(maps.Keys(o.Data)) {
 		if h, ok := nginx.ResponseHeader(name, o.Data[name]); ok {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/utils/ptr"
@@ -27,6 +28,16 @@ func ParametersOf(o *networkingv1.IngressClass) model.ObjectRef {
 	}
 	return model.ObjectRef{Kind: schema.GroupKind{Group: ptr.Deref(p.APIGroup, ""), Kind: p.Kind}.String(),
 		ObjectName: model.ObjectName{Namespace: ptr.Deref(p.Namespace, ""), Name: p.Name}}
+}
+
+// binaryKeys says why a ConfigMap with binaryData cannot be parameters; empty if it has none. kubectl puts a file there
+// that is not UTF-8, and the key may be one that protects.
+func binaryKeys(o *corev1.ConfigMap) string {
+	if len(o.BinaryData) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("key %s is in binaryData; write it as UTF-8, in data",
+		slices.Min(slices.Collect(maps.Keys(o.BinaryData))))
 }
 
 // parameterMap returns a ConfigMap with parameters, or with the problem that it has none.
@@ -79,7 +90,7 @@ func (w *world) readParameters(c *ClassObject) *model.Controller {
 	var all []nginx.ParameterMap
 	if to.Kind == ConfigMapKind.Name && to.Namespace != "" {
 		found := cmp.Or(w.Headers.known[to.ObjectName], NoHeaders(to.ObjectName, nil))
-		m := p.parameterMap(to.ObjectName, found.data, "")
+		m := p.parameterMap(to.ObjectName, found.data, found.binary)
 		if found.missing {
 			m.Problem = found.problem
 		}

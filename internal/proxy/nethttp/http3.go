@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -50,7 +51,8 @@ type quicConn struct {
 	*QUICClient
 	client
 	conn    *quic.Conn
-	abort   context.Context // ends when the connection must be closed
+	abort   context.Context    // ends when the connection must be closed
+	leave   context.CancelFunc // makes it reject further requests, and end after the running ones
 	streams atomic.Int32
 	ended   atomic.Pointer[time.Time] // the last stream
 }
@@ -60,8 +62,9 @@ type quicKey struct{}
 // streamMemory is what a stream needs for the largest head, whose buffer doubles, and for its goroutine.
 const streamMemory = 80 << 10
 
-// firstWindow is what a client may send before any request has claimed memory. It grows with an upload.
-const firstWindow = 128 << 10
+// streamWindow is what a client may send ahead on a stream, as in nginx; a connection has twice that. The windows do
+// not grow, because quic-go needs up to 60 times their size for tiny frames.
+const streamWindow = 64 << 10
 
 // Serve accepts clients until stop ends. It then refuses new ones and new requests, and returns when the running
 // requests have ended, or life has. The caller closes the socket afterwards.
@@ -84,30 +87,40 @@ func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
 	defer transport.Close()
 	listener, err := transport.Listen(http3.ConfigureTLSConfig(h.TLS), &quic.Config{
 		MaxIncomingStreams: 128, MaxIncomingUniStreams: 16, RequireStreamCreditRelease: true,
-		InitialStreamReceiveWindow: firstWindow, InitialConnectionReceiveWindow: firstWindow,
-		MaxStreamReceiveWindow: message.ClientWindow, MaxConnectionReceiveWindow: message.ClientWindow,
+		InitialStreamReceiveWindow: streamWindow, InitialConnectionReceiveWindow: 2 * streamWindow,
+		MaxStreamReceiveWindow: streamWindow, MaxConnectionReceiveWindow: 2 * streamWindow,
 		MaxIdleTimeout: h.Silence, KeepAlivePeriod: 20 * time.Second}) // conntrack must not forget a slow request
 	if err != nil {
 		return err
 	}
 	var served sync.WaitGroup
-	accept := func(until context.Context) error {
-		for {
-			conn, err := listener.Accept(until)
-			if err != nil {
-				return err
-			}
+	for stop.Err() == nil && err == nil {
+		var conn *quic.Conn
+		if conn, err = listener.Accept(stop); err == nil {
 			served.Go(func() { h.serveConn(stop, conn) })
 		}
 	}
-	if err = accept(stop); stop.Err() != nil {
-		// A client that was within its handshake would otherwise wait for an answer that never comes.
-		last, cancel := context.WithTimeout(life, quiet)
-		defer cancel()
-		_, err = accept(last), nil
-	}
+	// A client that was within its handshake would otherwise wait for an answer that never comes.
+	var late sync.WaitGroup
+	late.Go(func() {
+		for {
+			conn, err := listener.Accept(context.Background())
+			if err != nil {
+				return
+			}
+			farewell(conn)
+		}
+	})
 	served.Wait()
+	listener.Close() // it refuses the handshakes that are left
+	if late.Wait(); stop.Err() != nil {
+		return nil
+	}
 	return err
+}
+
+func farewell(c *quic.Conn) {
+	_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
 }
 
 func peerOf(a net.Addr) netip.AddrPort {
@@ -121,7 +134,12 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	c.conn, c.about = conn, c.Describe(conn.ConnectionState().TLS)
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
+	defer farewell(conn)
+	leaving, leave := context.WithCancel(stop)
+	defer leave()
+	c.leave = leave
+	// No route is known yet. With a namespace of its own, a client does not use up a share that all others need.
+	holder := connlimit.Holder{Client: c.about.Socket, Namespace: "(HTTP/3 of " + c.about.PeerText + ")"}
 	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.Head,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {
@@ -139,8 +157,8 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	})
 	running.Go(func() {
 		for s, err := conn.AcceptStream(c.abort); err == nil; s, err = conn.AcceptStream(c.abort) {
-			claim, ok := h.Budget.TakeMemory(connlimit.Holder{Client: c.about.Socket}, streamMemory)
-			if c.streams.Add(1); !ok || stop.Err() != nil {
+			claim, ok := h.Budget.TakeMemory(holder, streamMemory)
+			if c.streams.Add(1); !ok || leaving.Err() != nil {
 				c.streams.Add(-1)
 				claim.Release()
 				reject(s)
@@ -154,7 +172,11 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 			})
 		}
 	})
-	c.awaitIdle(stop)
+	c.awaitIdle(leaving)
+	if leaving.Err() == nil && c.Idle > quietTries*quiet {
+		return // the last response has long arrived, and a client that is rejected would turn to TCP
+	}
+	leave()
 	c.awaitQuiet()
 }
 
@@ -167,10 +189,10 @@ func reject(s *quic.Stream) {
 
 // awaitIdle returns when the connection has had no request for too long, or must end. The timer of http3.Server would
 // keep the memory of a closed connection for as long.
-func (c *quicConn) awaitIdle(stop context.Context) {
+func (c *quicConn) awaitIdle(leaving context.Context) {
 	for left := c.Idle; left > 0; {
 		select {
-		case <-stop.Done():
+		case <-leaving.Done():
 			return
 		case <-c.abort.Done():
 			return
@@ -213,9 +235,15 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}
-	delete(r.Header, "Host") // quic-go has compared it with r.Host
+	delete(r.Header, "Host")                                       // quic-go has compared it with r.Host
+	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // net/http does this for HTTP/2
+		delete(r.Header, "Expect")
+		w.WriteHeader(http.StatusContinue)
+	}
 	findBody(w, r, h.Silence)
-	serve(h.Handler, w, r, h.Silence)
+	if serve(h.Handler, w, r, h.Silence); w.Header().Get("Connection") == "close" {
+		c.leave()
+	}
 }
 
 // findBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other

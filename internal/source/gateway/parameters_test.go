@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -62,6 +63,9 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 		{"which leaves that of the class", classWith("hsts: 'true'"), "a", http, "hsts: sure", "hsts=true", `write "true"`},
 		{"as an empty one does", classWith("ssl-protocols: TLSv1.3"), "a", http, "ssl-protocols: ''",
 			"ssl-protocols=TLSv1.3", "is empty"},
+		{"a value may come from a file", class, "a", http, `hsts: "\ufefftrue\r\n"`, "hsts=true", ""},
+		{"the level 0 of a class is a limit", classWith("brotli-level: '0'"), "a", http, "brotli-level: '4'",
+			"brotli-level=0", "from 1 to 1"},
 		{"and raises no limit", classWith("gzip-level: '99'"), "a", http, "gzip-level: '9'", "", "from 1 to 1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -87,6 +91,8 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 	for _, data := range []string{many, "gzip-types: " + strings.Repeat("a/b ", 3000), "missing",
 		"ssl-protocols: TLS1.3", "ssl-protocols: TLSv1.1", "ssl-protocol: TLSv1.3",
 		"ssl-ciphers: RC4", "ssl-ecdh-curve: X25519", "whitelist-source-range: 10.0.0.0/8", "global-auth-url: 'http://a'",
+		"SSL_Protocols: TLSv1.3", "allowlist-source-range: 10.0.0.0/8", `block-user-agents: '~^\pL{990}$'`,
+		trust + ", forwarded-for-header: 'X-Real-IP:'", "enable-real-ip: sure", "}, binaryData: {hsts: //50AA==",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {
 		own := configMap("a/p", data)
 		if data == "missing" {
@@ -223,5 +229,13 @@ func TestHTTP3GivesWayToUDPServicesAtItsTargetPort(t *testing.T) {
 		if taken := port == "28015"; g.Ports[0].HTTP3 == taken || strings.Contains(accepted.Message, "udp-services") != taken {
 			t.Errorf("with a stream at port %s, the Gateway has %+v and %q", port, g.Ports, accepted.Message)
 		}
+	}
+}
+
+func TestTheReadTimeoutOfATenantRaisesNoLimitForClients(t *testing.T) {
+	g := gatewayIn(fill(t, source.NewBuilder(), class, gateway("a/edge", http, ownParameters),
+		configMap("a/p", "proxy-read-timeout: '86400'")), "a")
+	if got := g.Parameters.Connections.Body; got != time.Minute {
+		t.Errorf("a client may send nothing of a body for %s", got)
 	}
 }

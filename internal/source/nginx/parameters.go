@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"minato/internal/model"
 )
@@ -75,6 +74,10 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 		p.HTTP3 = on
 	}
 
+	if slices.ContainsFunc(all, func(m ParameterMap) bool { return m.Tenant && m.Data["proxy-read-timeout"] != "" }) {
+		g.Connections.Body = cmp.Or(g.Connections.Body, model.DefaultSilence) // or that key would raise this limit
+	}
+
 	// The readers also fill in the defaults of ingress-nginx, so only these parts are taken.
 	c := &model.Controller{Parameters: p, Maps: g.Maps, Placement: model.AtOnlyAddress, Connections: g.Connections,
 		Compression: g.Compression, TLS: g.TLS}
@@ -122,16 +125,22 @@ func (g *Global) addParameters(m ParameterMap) {
 	if g.Maps = append(g.Maps, m.Name); m.Problem != "" {
 		g.Closed.All = append(g.Closed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
 	}
-	protecting := sync.OnceValue(func() []string { return ReadConfigMap(m.Name, m.Data).Protecting }) // rarely needed
+	written := m.Data
+	m.Data = map[string]string{}
+	for key, value := range written { // a value from a file often has a line break, or a byte order mark
+		m.Data[key] = strings.TrimSpace(strings.TrimPrefix(value, "\ufeff"))
+	}
 	for _, key := range slices.Sorted(maps.Keys(m.Data)) {
 		switch why := g.whyUnused(m, key); {
 		case why == "":
-			if faults := faultsOf(m, key); len(faults) > 0 { // an earlier value stays
-				g.Findings.Add(faults...)
-			} else {
+			if faults := faultsOf(m, key); len(faults) == 0 {
 				g.data[key] = m.Data[key]
+			} else if listed(TrustKeys, key) && m.Data[key] != "" { // without it, another address would pass for the client's
+				g.Closed.All = append(g.Closed.All, faults.Texts()...)
+			} else {
+				g.Findings.Add(faults...) // an earlier value stays
 			}
-		case slices.Contains(protecting(), key), strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"):
+		case mayProtect(key):
 			g.Closed.All = append(g.Closed.All, fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
 				key, m.Name, why))
 		default:
@@ -140,10 +149,18 @@ func (g *Global) addParameters(m ParameterMap) {
 	}
 }
 
+// mayProtect reports whether a key looks like one that keeps requests out. It does not read the value, which may be
+// a tenant's, and costly to compile.
+func mayProtect(key string) bool {
+	key = strings.ReplaceAll(strings.ToLower(key), "_", "-")
+	return strings.HasPrefix(key, "ssl-") || strings.HasPrefix(key, "tls") || strings.HasSuffix(key, "-source-range") ||
+		len(ReadConfigMap(model.ObjectName{}, map[string]string{key: "true"}).Protecting) > 0
+}
+
 // faultsOf says why a value cannot be used. It leaves the lists that protect to unsafeParameters.
 func faultsOf(m ParameterMap, key string) model.Findings {
 	switch {
-	case strings.TrimSpace(m.Data[key]) == "":
+	case m.Data[key] == "":
 		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s is empty, and has no effect", key, m.Name)}
 	case listed("ssl-protocols ssl-ciphers proxy-real-ip-cidr", key):
 		return nil
@@ -162,12 +179,11 @@ func (g *Global) whyUnused(m ParameterMap, key string) string {
 			return b.Why
 		}
 	}
-	number := func(text string) int {
-		n, _ := strconv.Atoi(strings.TrimSpace(text)) // 0 if it is not a number
-		return max(n, 0)
-	}
-	if usual, limited := ceilings[key]; limited && m.Tenant {
-		if n, most := number(m.Data[key]), cmp.Or(number(g.data[key]), usual); n < 1 || n > most {
+	if most, limited := ceilings[key]; limited && m.Tenant {
+		if ofClass, err := strconv.Atoi(g.data[key]); err == nil && (ofClass > 0 || strings.HasSuffix(key, "-level")) {
+			most = max(ofClass, 1)
+		}
+		if n, _ := strconv.Atoi(m.Data[key]); n < 1 || n > most { // 0 if it is not a number
 			return fmt.Sprintf("a Gateway may only choose from 1 to %d; its GatewayClass can allow more", most)
 		}
 	}

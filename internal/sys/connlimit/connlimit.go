@@ -16,7 +16,6 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"minato/internal/sys/heap"
 )
@@ -84,7 +83,8 @@ func (l *Limits) group(name string) *group {
 		if name == proxies {
 			limit = int(min(int64(limit), l.memory/memoryPerConnection))
 		}
-		g = &group{name: name, limit: max(limit, 4), log: l.log, clients: map[netip.Addr]int{}}
+		g = &group{name: name, limit: max(limit, 4), log: l.log, clients: map[netip.Addr]int{},
+			quic: map[netip.Addr]int{}}
 		l.groups[name] = g
 	}
 	return g
@@ -101,8 +101,6 @@ type group struct {
 	limit int
 	log   *slog.Logger
 
-	handshakes atomic.Int64 // see Budget.Connect
-
 	mu      sync.Mutex
 	open    int
 	refused uint64
@@ -110,6 +108,9 @@ type group struct {
 	idle    idleConns
 	full    bool // the limit was reached, and this has been logged
 	clients map[netip.Addr]int
+
+	handshakes int                // of QUIC
+	quic       map[netip.Addr]int // its connections, by client
 }
 
 // enter reports whether the client may open one more connection. At a limit, it closes an idle one.

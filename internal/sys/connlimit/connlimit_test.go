@@ -166,3 +166,15 @@ func TestHandshakesOfQUICGetAnEighthOfTheConnections(t *testing.T) {
 		t.Error("two handshakes have ended, and must make room for two")
 	}
 }
+
+func TestOneClientGetsFewConnectionsOfQUIC(t *testing.T) {
+	for memory, want := range map[int64]int{192 << 20: 12, 64 << 30: 64} {
+		b, got := For(4096, memory, slog.New(slog.DiscardHandler)).Budget, 0
+		for b.Connect(netip.MustParseAddr("192.0.2.1"), func() {}) != nil {
+			got++
+		}
+		if other := b.Connect(netip.MustParseAddr("192.0.2.2"), func() {}); got != want || other == nil {
+			t.Errorf("with %d MB, one client gets %d, want %d; another one gets %v", memory>>20, got, want, other)
+		}
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"math"
 	"net"
 	"net/netip"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -67,32 +66,6 @@ func (c *Slot) Release() {
 	c.group.idle.remove(c)
 	c.group.mu.Unlock()
 	c.leave()
-}
-
-// Handshake is the Slot of a connection that has no socket of its own. It cannot be closed before it is Opened.
-type Handshake struct {
-	Slot
-	done func()
-}
-
-// Connect counts a connection of QUIC among those of the HTTP proxies. It returns nil at a limit. closeConn is called
-// if the connection has to make room. Handshakes get an eighth of the limit, since their clients can also use TCP.
-func (b *Budget) Connect(from netip.Addr, closeConn func()) *Handshake {
-	g, client := b.limits.group(proxies), Client(from)
-	done := sync.OnceFunc(func() { g.handshakes.Add(-1) })
-	if g.handshakes.Add(1) > int64(max(g.limit/8, 1)) || !g.enter(client) {
-		done()
-		return nil
-	}
-	h := &Handshake{Slot{leave: sync.OnceFunc(func() { done(); g.leave(client) }), group: g, client: client}, done}
-	h.evict = func() { closeConn(); h.Release() }
-	return h
-}
-
-// Opened ends the handshake. The connection is then idle.
-func (h *Handshake) Opened(now time.Time) {
-	h.done()
-	h.Rest(now)
 }
 
 // evict returns the idle connection that makes room for a client; nil if there is none. A client with many connections

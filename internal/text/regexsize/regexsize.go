@@ -32,6 +32,9 @@ func steps(r *syntax.Regexp) int {
 	if r.Op == syntax.OpLiteral {
 		n = len(r.Rune)
 	}
+	if r.Op == syntax.OpCharClass {
+		n += len(r.Rune) / 16 // the matcher for short anchored expressions copies the class for each repetition
+	}
 	for _, sub := range r.Sub {
 		n += steps(sub)
 	}

@@ -1,0 +1,50 @@
+package connlimit
+
+import (
+	"net/netip"
+	"sync"
+	"time"
+)
+
+// Handshake is the Slot of a connection that has no socket of its own. It cannot be closed before it is Opened.
+type Handshake struct {
+	Slot
+	done func()
+}
+
+// quicMemory is twice what quic-go needs for a client that fills its window with frames of one byte.
+const quicMemory = 16 << 20
+
+// Connect counts a connection of QUIC among those of the HTTP proxies. It returns nil at a limit. closeConn is called
+// if the connection has to make room. The limits are low, since a client that is refused uses TCP: handshakes get an
+// eighth of all connections, and one client half of that at most.
+func (b *Budget) Connect(from netip.Addr, closeConn func()) *Handshake {
+	g, client := b.limits.group(proxies), Client(from)
+	count := func(handshakes, conns int) (fits bool) {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.handshakes += handshakes
+		if g.quic[client] += conns; g.quic[client] == 0 {
+			delete(g.quic, client)
+		}
+		most := max(min(g.limit/16, int(b.limits.memory/quicMemory)), 2)
+		if fits = g.handshakes <= max(g.limit/8, 4) && g.quic[client] <= most; !fits && conns > 0 {
+			g.refused++
+		}
+		return fits
+	}
+	if !count(1, 1) || !g.enter(client) {
+		count(-1, -1)
+		return nil
+	}
+	h := &Handshake{Slot{group: g, client: client}, sync.OnceFunc(func() { count(-1, 0) })}
+	h.leave = sync.OnceFunc(func() { h.done(); count(0, -1); g.leave(client) })
+	h.evict = func() { closeConn(); h.Release() }
+	return h
+}
+
+// Opened ends the handshake. The connection is then idle.
+func (h *Handshake) Opened(now time.Time) {
+	h.done()
+	h.Rest(now)
+}
