@@ -39,10 +39,12 @@ type runningProxy struct {
 // newEmptySite has no proxies yet.
 func newEmptySite(t *testing.T, routes int) *site {
 	s := &site{world: newWorld(t), host: host(routes / 2)}
-	// The machine's default may be BBR. Between namespaces, it paces some connections of the backend down to 2 MB/s, and
-	// they then are the p99. Reno is the one algorithm that every namespace may choose.
 	for _, ns := range []netns.NS{s.node, s.client, s.server} {
-		netnstest.Run(t, ns, "sysctl", "-qw", "net.ipv4.tcp_congestion_control=reno")
+		algorithm := "reno" // the one that every namespace may choose
+		if ns == s.server {
+			algorithm = *backendCongestion
+		}
+		netnstest.Run(t, ns, "sysctl", "-qw", "net.ipv4.tcp_congestion_control="+algorithm)
 	}
 	s.startBackend(t)
 	return s

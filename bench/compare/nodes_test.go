@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -134,6 +133,12 @@ func (c *counted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.watches.Add(1)
 		defer c.watches.Add(-1)
 	}
+	if strings.HasSuffix(r.URL.Path, "/customresourcedefinitions") { // the feed lacks the kind, and a real API has it
+		w.Header().Set("Content-Type", "application/json")
+		_ = http.NewResponseController(w).Flush() // it fails only if the client has left
+		<-r.Context().Done()
+		return
+	}
 	c.api.ServeHTTP(w, r)
 }
 
@@ -143,9 +148,10 @@ func TestIdleProxies(t *testing.T) {
 	needPrograms(t)
 	c := newLarge(*nodeCount)
 	c.addAgentService()
-	withKey := peer{name: "minato, with a heartbeat key", args: func(kubeconfig, dir string) []string {
-		write(dir, "key", strings.Repeat("k", 32))
-		return append(minato("proxy", 0).args(kubeconfig, dir), "--heartbeat-key-file", filepath.Join(dir, "key"))
+	asCharted := peer{name: "minato, the chart's defaults", args: func(kubeconfig, dir string) []string {
+		key := write(dir, "key", strings.Repeat("k", 32))
+		return append(minato("proxy,loadbalancer", 0).args(kubeconfig, dir), "--heartbeat-key-file", key,
+			"--controller-dir", dir)
 	}}
 	type idle struct {
 		peer
@@ -155,7 +161,7 @@ func TestIdleProxies(t *testing.T) {
 		before  time.Duration
 	}
 	var all []*idle
-	for _, p := range append(proxies(), withKey) {
+	for _, p := range append(proxies(), asCharted) {
 		if !p.wanted() {
 			continue
 		}

@@ -173,12 +173,31 @@ type Frontend struct {
 type Backend struct {
 	Addr                        netip.AddrPort // port 0: a headless Service without ports
 	Protocol                    Protocol
+	Ready, Serving, Terminating bool
 	PortName                    string
 	Hostname                    string // DNS name below the Service's name, may be empty
 	Target                      string // "namespace/name" of the pod behind it, may be empty
 	NodeName, Zone              string
-	ForZones, ForNodes          []string // hints of the EndpointSlice controller (KEP-2433, KEP-4444)
-	Ready, Serving, Terminating bool
+	Hints                       *Hints // nil: it has none, like most backends, which are a third smaller this way
+}
+
+// Hints are those of the EndpointSlice controller (KEP-2433, KEP-4444).
+type Hints struct{ Zones, Nodes []string }
+
+// ForZones returns the zones that should use the backend.
+func (b *Backend) ForZones() []string {
+	if b.Hints == nil {
+		return nil
+	}
+	return b.Hints.Zones
+}
+
+// ForNodes returns the nodes that should use the backend.
+func (b *Backend) ForNodes() []string {
+	if b.Hints == nil {
+		return nil
+	}
+	return b.Hints.Nodes
 }
 
 // BackendSlice is one EndpointSlice, the unit in which snapshots share backends. If one of a Service's 5,000 backends

@@ -238,22 +238,22 @@ func hinted(all []*Backend, n *Node) func(*Backend) Reason {
 			continue
 		}
 		ready = true
-		allNodes = allNodes && len(b.ForNodes) > 0
-		allZones = allZones && len(b.ForZones) > 0
-		forNode = forNode || slices.Contains(b.ForNodes, n.Name)
-		forZone = forZone || slices.Contains(b.ForZones, n.Zone)
+		allNodes = allNodes && len(b.ForNodes()) > 0
+		allZones = allZones && len(b.ForZones()) > 0
+		forNode = forNode || slices.Contains(b.ForNodes(), n.Name)
+		forZone = forZone || slices.Contains(b.ForZones(), n.Zone)
 	}
 	switch {
 	case ready && allNodes && forNode:
 		return func(b *Backend) Reason {
-			if slices.Contains(b.ForNodes, n.Name) {
+			if slices.Contains(b.ForNodes(), n.Name) {
 				return 0
 			}
 			return OtherNodeHint
 		}
 	case ready && allZones && forZone:
 		return func(b *Backend) Reason {
-			if slices.Contains(b.ForZones, n.Zone) {
+			if slices.Contains(b.ForZones(), n.Zone) {
 				return 0
 			}
 			return OtherZoneHint

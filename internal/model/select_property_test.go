@@ -32,8 +32,7 @@ func drawService(t *rapid.T) *Service {
 				PortName:    rapid.SampledFrom([]string{"", "", "", "other"}).Draw(t, "port"),
 				NodeName:    rapid.SampledFrom([]string{"here", "there", ""}).Draw(t, "node"),
 				Target:      fmt.Sprint("default/pod-", rapid.IntRange(1, 3).Draw(t, "pod")),
-				ForZones:    hints.Draw(t, "zones"),
-				ForNodes:    hints.Draw(t, "nodes"),
+				Hints:       &Hints{hints.Draw(t, "zones"), hints.Draw(t, "nodes")},
 				Ready:       rapid.Bool().Draw(t, "ready"),
 				Serving:     rapid.Bool().Draw(t, "serving"),
 				Terminating: rapid.Bool().Draw(t, "terminating"),
@@ -125,8 +124,8 @@ func TestSelectGivesTrueReasons(t *testing.T) {
 				Terminating:       !b.Ready && b.Terminating && b.Serving && len(sel.Backends) > 0 && !sel.Fallback,
 				TerminatingFailed: !b.Ready && b.Terminating && !b.Serving,
 				OtherNode:         sel.Policy == Local && b.NodeName != "here",
-				OtherNodeHint:     sel.Policy == Cluster && !slices.Contains(b.ForNodes, "here"),
-				OtherZoneHint:     sel.Policy == Cluster && !slices.Contains(b.ForZones, q.n.Zone),
+				OtherNodeHint:     sel.Policy == Cluster && !slices.Contains(b.ForNodes(), "here"),
+				OtherZoneHint:     sel.Policy == Cluster && !slices.Contains(b.ForZones(), q.n.Zone),
 				OtherFamily:       b.Addr.Addr().Is6() != q.f.Addr.Addr().Is6(),
 				Duplicate:         twins(s, q.f, b) > 1,
 				NodeSilent:        b.Ready && b.NodeName == "there" && len(s.Silent) > 0 && sel.Verdict != Reject,
@@ -154,7 +153,7 @@ func TestSelectDoesNotDependOnTheOrderOfBackends(t *testing.T) {
 		shuffled.Slices = []*BackendSlice{{Name: "all"}}
 		for b := range s.AllBackends() {
 			b := *b
-			b.ForZones, b.ForNodes = []string{"a"}, []string{"here"} // duplicates may differ in their hints
+			b.Hints = &Hints{[]string{"a"}, []string{"here"}} // duplicates may differ in their hints
 			shuffled.Slices[0].Backends = append(shuffled.Slices[0].Backends, b)
 		}
 		describe := func(s *Service) string {

@@ -36,9 +36,9 @@ func backend(t testing.TB, spec string) Backend {
 		case "node":
 			b.NodeName = value
 		case "zones":
-			b.ForZones = strings.Split(value, ",")
+			b.Hints = &Hints{strings.Split(value, ","), b.ForNodes()}
 		case "nodes":
-			b.ForNodes = strings.Split(value, ",")
+			b.Hints = &Hints{b.ForZones(), strings.Split(value, ",")}
 		case "ipv6":
 			b.Addr = netip.AddrPortFrom(netip.MustParseAddr("fd00::"+words[0]), 80)
 		case "port":

@@ -112,7 +112,7 @@ func world() *Snapshot {
 		},
 		Slices: []*BackendSlice{{Name: "web-1", Backends: []Backend{
 			{Addr: ap("10.244.1.5:8080"), Protocol: TCP, PortName: "http", Target: "default/web-a", NodeName: "node1", Zone: "a",
-				ForZones: []string{"a", "b"}, ForNodes: []string{"node1"}, Ready: true, Serving: true},
+				Hints: &Hints{[]string{"a", "b"}, []string{"node1"}}, Ready: true, Serving: true},
 			{Addr: ap("10.244.2.5:8080"), Protocol: TCP, PortName: "http", Hostname: "web-b", Serving: true, Terminating: true},
 			{Addr: ap("10.244.2.6:8080"), Protocol: TCP, PortName: "http"},
 			{Addr: ap("10.244.2.7:0"), Ready: true},

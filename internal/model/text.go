@@ -137,8 +137,8 @@ func (b *Backend) String() string {
 	add("zone", b.Zone)
 	add("hostname", b.Hostname)
 	add("target", b.Target)
-	add("forZones", strings.Join(b.ForZones, ","))
-	add("forNodes", strings.Join(b.ForNodes, ","))
+	add("forZones", strings.Join(b.ForZones(), ","))
+	add("forNodes", strings.Join(b.ForNodes(), ","))
 	parts = append(parts, b.Condition())
 	return strings.Join(parts, " ")
 }

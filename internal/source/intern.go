@@ -29,8 +29,8 @@ func (in interner) share(sl *model.BackendSlice) {
 		b.PortName = in.of(b.PortName)
 		b.NodeName = in.of(b.NodeName)
 		b.Zone = in.of(b.Zone)
-		in.shareAll(b.ForZones)
-		in.shareAll(b.ForNodes)
+		in.shareAll(b.ForZones())
+		in.shareAll(b.ForNodes())
 	}
 }
 

@@ -36,7 +36,7 @@ func sameBackend(a, b model.Backend) bool {
 	return a.Addr == b.Addr && a.Protocol == b.Protocol && a.PortName == b.PortName &&
 		a.Ready == b.Ready && a.Serving == b.Serving && a.Terminating == b.Terminating &&
 		a.Hostname == b.Hostname && a.Target == b.Target && a.NodeName == b.NodeName && a.Zone == b.Zone &&
-		slices.Equal(a.ForZones, b.ForZones) && slices.Equal(a.ForNodes, b.ForNodes)
+		slices.Equal(a.ForZones(), b.ForZones()) && slices.Equal(a.ForNodes(), b.ForNodes())
 }
 
 // Slice converts an API object. It is pure; ok is false for a slice that belongs to no Service. The rules are
@@ -145,11 +145,12 @@ func endpoint(o *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint, ipv6 bool, 
 		b.Target = t.Namespace + "/" + t.Name
 	}
 	if h := e.Hints; h != nil {
+		b.Hints = new(model.Hints)
 		for _, z := range h.ForZones {
-			b.ForZones = append(b.ForZones, z.Name)
+			b.Hints.Zones = append(b.Hints.Zones, z.Name)
 		}
 		for _, n := range h.ForNodes {
-			b.ForNodes = append(b.ForNodes, n.Name)
+			b.Hints.Nodes = append(b.Hints.Nodes, n.Name)
 		}
 	}
 	return b, addr, true

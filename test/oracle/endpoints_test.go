@@ -43,7 +43,8 @@ func checkSelection(t *testing.T, u upstream.Selection) {
 	sl := &model.BackendSlice{}
 	for _, e := range u.All {
 		b := model.Backend{Addr: netip.MustParseAddrPort(e.Addr), Protocol: model.TCP, NodeName: "elsewhere",
-			Ready: e.Ready, Serving: e.Serving || e.Ready, Terminating: e.Terminating, ForZones: e.Zones, ForNodes: e.Nodes}
+			Ready: e.Ready, Serving: e.Serving || e.Ready, Terminating: e.Terminating,
+			Hints: &model.Hints{Zones: e.Zones, Nodes: e.Nodes}}
 		if e.Here {
 			b.NodeName = n.Name
 		}

@@ -260,7 +260,7 @@ func (a *agent) ingressChanged() {
 	a.warn(statuswriter.Front, "PortTaken", text)
 }
 
-// settle lets the heap grow slowly again once the first revision is in the kernel, and then waits for the HTTP proxy to
+// settle lets the heap grow as usual once the first revision is in the kernel, and then waits for the HTTP proxy to
 // take over its ports. It waits no longer than a minute, because the API may be out of reach.
 func (a *agent) settle(usual func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
@@ -282,7 +282,7 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 		limits: connlimit.New(cfg.Log, node.BaseMemory), targets: wake.New()}
 	sockets.Guard(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
-	usual := sync.OnceFunc(heap.GrowFreely())
+	usual := sync.OnceFunc(heap.GrowSlowly())
 	defer time.AfterFunc(time.Minute, usual).Stop() // the start may wait for ever beside another agent
 	if err := a.start(); err != nil {
 		usual()
@@ -298,9 +298,11 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	if err := sockets.Ready(); err != nil {
 		cfg.Log.Warn("the replaced agent was not told to end", "error", err)
 	}
-	a.Run("free memory", heap.ReturnWhenIdle)
+	a.Run("free memory", heap.ReturnAfterBursts)
 	a.Run("startup probe", func(ctx context.Context) error {
-		a.settle(usual)
+		if a.settle(usual); a.Components.Ingress {
+			heap.MakeRoomWhenBusy(ctx)
+		}
 		return a.answerProbes(ctx)
 	})
 	err = a.Wait(cfg.handoverSocket(), a.services.AwaitRelease)

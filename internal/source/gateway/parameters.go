@@ -21,7 +21,8 @@ type parameters struct {
 
 // Impossible reports whether no ConfigMap or Secret can have a name.
 func Impossible(n model.ObjectName) bool {
-	return len(validation.IsDNS1123Label(n.Namespace))+len(validation.IsDNS1123Subdomain(n.Name)) > 0
+	return n.Name == "" || // the usual case, for which the validation would format its errors
+		len(validation.IsDNS1123Label(n.Namespace))+len(validation.IsDNS1123Subdomain(n.Name)) > 0
 }
 
 // add looks up the target of a parametersRef, and returns it for further settings; nil if it cannot be a ConfigMap.

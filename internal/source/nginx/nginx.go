@@ -101,6 +101,9 @@ func (r *reader) text(name string) string { return strings.TrimSpace(r.written(n
 
 // written returns a value as it is. If the annotation is not set, it is the default of the class, or else empty.
 func (r *reader) written(name string) string {
+	if len(r.annotations) == 0 { // the key would be allocated, for each of a hundred names
+		return r.inherited(name)
+	}
 	value, given := r.annotations[Prefix+name]
 	if given {
 		r.Read[Prefix+name] = true

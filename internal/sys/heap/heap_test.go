@@ -2,13 +2,14 @@ package heap
 
 import (
 	"runtime/debug"
+	"runtime/metrics"
 	"testing"
 )
 
 func percent() int {
-	now := debug.SetGCPercent(-1)
-	debug.SetGCPercent(now)
-	return now
+	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+	metrics.Read(samples)
+	return int(samples[0].Value.Uint64())
 }
 
 func TestTheHeapGrowsFreelyUntilTheStartIsOver(t *testing.T) {

@@ -23,37 +23,49 @@ const (
 // A burst leaves many pages nearly empty. Go fills their gaps with new objects, a few of which live for minutes, so the
 // pages never become free. But after a collection, it first reuses the pages that it has just filled. With little
 // garbage between collections, it needs only those, and the others drain.
-func ReturnWhenIdle(ctx context.Context) error {
+func ReturnWhenIdle(ctx context.Context) error { return idleCollector{early: idleBytes}.run(ctx) }
+
+// ReturnAfterBursts is ReturnWhenIdle, but collects early only after a burst, or while next to nothing happens.
+// Otherwise its CPU time would add to that of a steady flow of changes.
+func ReturnAfterBursts(ctx context.Context) error {
+	return idleCollector{early: idleBytes / 4}.run(ctx)
+}
+
+// idleCollector decides at which ticks to collect.
+type idleCollector struct {
+	early                uint64 // the most bytes in a tick at which it collects early
+	atTick, atCollection uint64 // bytes allocated until the last one
+	burst                bool   // there has been one since the last collection
+	waited               time.Duration
+}
+
+func (c idleCollector) run(ctx context.Context) error {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	var c idleCollector
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-ticker.C:
-			if c.due(readHeap()) {
+		}
+		if burst := c.burst; c.due(readHeap()) {
+			if burst {
 				runtime.GC() // a sync.Pool gives up its buffers only at the second collection
-				debug.FreeOSMemory()
 			}
+			debug.FreeOSMemory()
 		}
 	}
 }
 
-// idleCollector decides at which ticks to collect.
-type idleCollector struct {
-	atTick, atCollection uint64 // bytes allocated until the last one
-	waited               time.Duration
-}
-
 // due takes the bytes that the program has ever allocated, and those that were live at the last collection.
 func (c *idleCollector) due(allocated, live uint64) bool {
-	idle := allocated-c.atTick <= idleBytes
-	c.atTick, c.waited = allocated, c.waited+tick
-	if !idle || allocated-c.atCollection < live/garbageShare && c.waited < longestWait {
+	idle, early := allocated-c.atTick <= idleBytes, allocated-c.atTick <= c.early
+	c.atTick, c.waited, c.burst = allocated, c.waited+tick, c.burst || !idle
+	garbage := allocated-c.atCollection >= live/garbageShare && (early || c.burst)
+	if !idle || !garbage && c.waited < longestWait {
 		return false
 	}
-	c.atCollection, c.waited = allocated, 0
+	c.atCollection, c.waited, c.burst = allocated, 0, false
 	return true
 }
 

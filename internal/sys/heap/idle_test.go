@@ -2,6 +2,7 @@ package heap
 
 import (
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 )
@@ -17,7 +18,7 @@ func TestOnlyAnIdleProgramCollectsEarly(t *testing.T) {
 		{"a large heap, hardly more often than Go itself", 1000 * MB, 2 * MB, 6},
 		{"a busy program, never", 50 * MB, 11 * MB, 0},
 	} {
-		var collector idleCollector
+		collector := idleCollector{early: idleBytes}
 		got := 0
 		for i := range uint64(10 * time.Minute / tick) {
 			if collector.due((i+1)*c.perTick, c.live) {
@@ -27,6 +28,20 @@ func TestOnlyAnIdleProgramCollectsEarly(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: %d collections, want %d", c.name, got, c.want)
 		}
+	}
+}
+
+func TestAnAgentCollectsAfterABurstButNotForSteadyChanges(t *testing.T) {
+	collector := idleCollector{early: idleBytes / 4}
+	var allocated uint64
+	var got []int
+	for i, megabytes := range []uint64{9, 9, 9, 50, 50, 9, 9, 9, 2} {
+		if allocated += megabytes << 20; collector.due(allocated, 50<<20) {
+			got = append(got, i)
+		}
+	}
+	if !slices.Equal(got, []int{5, 8}) {
+		t.Errorf("it collects at the ticks %v", got)
 	}
 }
 

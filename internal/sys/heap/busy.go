@@ -1,0 +1,61 @@
+package heap
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"time"
+)
+
+// A busy program should collect once in calmCycle. For that, its garbage may grow to mostTimes its live heap, to
+// mostRoom, and to 1/roomShare of the usable memory.
+const (
+	calmCycle = 4 * time.Second
+	mostTimes = 6
+	mostRoom  = 128 << 20
+	roomShare = 16
+)
+
+// MakeRoomWhenBusy lets garbage pile up higher while the program allocates fast, until ctx ends. It returns at once.
+//
+// net/http allocates for each request over HTTP/2, and requests are slow while the collector runs. So the fewer
+// collections there are, the lower is the p99. It decides after each collection, and never wakes an idle program.
+func MakeRoomWhenBusy(ctx context.Context) {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	p := pacer{room: uint64(min(mostRoom, Usable()/roomShare)), at: time.Now()}
+	p.allocated, _ = readHeap()
+	var watch func()
+	watch = func() {
+		runtime.AddCleanup(new(*byte), func(struct{}) { // the next collection frees the object
+			if ctx.Err() != nil {
+				debug.SetGCPercent(usualPercent)
+				return
+			}
+			allocated, live := readHeap()
+			debug.SetGCPercent(p.next(time.Now(), allocated, live))
+			watch()
+		}, struct{}{})
+	}
+	watch()
+}
+
+// pacer chooses GOGC for the next collection.
+type pacer struct {
+	room            uint64
+	at              time.Time // of the last collection
+	allocated, live uint64    // then
+}
+
+func (p *pacer) next(now time.Time, allocated, live uint64) (percent int) {
+	fresh, took := allocated-p.allocated, max(now.Sub(p.at), time.Millisecond)
+	growing := live > p.live+fresh/8 // it reads objects, and the memory is needed for those
+	p.at, p.allocated, p.live = now, allocated, live
+	if growing {
+		return usualPercent
+	}
+	wanted := min(uint64(float64(fresh)*calmCycle.Seconds()/took.Seconds()), mostTimes*live, p.room)
+	return max(int(100*wanted/max(live, 1)), usualPercent)
+}

@@ -1,0 +1,49 @@
+package heap
+
+import (
+	"context"
+	"runtime"
+	"runtime/debug"
+	"testing"
+	"time"
+)
+
+func TestOnlyABusyProgramGetsMoreRoom(t *testing.T) {
+	const MB = 1 << 20
+	for _, c := range []struct {
+		name                          string
+		room, before, live, perSecond uint64
+		want                          int
+	}{
+		{"an idle one", 128, 40, 40, 1, 100},
+		{"room for four seconds", 128, 40, 40, 20, 200},
+		{"a small heap stays small", 128, 10, 10, 50, 600},
+		{"a large one gets the most", 128, 40, 40, 50, 320},
+		{"a tight limit of memory", 16, 40, 40, 50, 100},
+		{"one that reads many objects", 128, 20, 40, 50, 100},
+	} {
+		p := pacer{room: c.room * MB, live: c.before * MB}
+		if got := p.next(p.at.Add(time.Second), c.perSecond*MB, c.live*MB); got != c.want {
+			t.Errorf("%s: GOGC is %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+var garbage []byte
+
+func TestTheRoomFollowsCollectionsUntilTheEnd(t *testing.T) {
+	t.Setenv("GOGC", "")
+	defer debug.SetGCPercent(debug.SetGCPercent(usualPercent))
+	ctx, cancel := context.WithCancel(t.Context())
+	MakeRoomWhenBusy(ctx)
+	await := func(more bool) {
+		for deadline := time.Now().Add(time.Minute); percent() > usualPercent != more; runtime.GC() {
+			if garbage = make([]byte, 1<<20); time.Now().After(deadline) {
+				t.Fatalf("GOGC stays %d", percent())
+			}
+		}
+	}
+	await(true)
+	cancel()
+	await(false)
+}
