@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Patience is how long a goroutine simply waits. Only after this time does it prepare for a long wait, for example by
@@ -20,6 +22,7 @@ type Backend struct {
 	active  atomic.Int64 // when the last write or pause has ended, since epoch
 	pauses  atomic.Int32
 	probing bool
+	acking  int64         // the value of active for which acknowledge was called
 	armed   time.Duration // the deadline for reads, since epoch
 
 	request context.Context // not yet watched; see CloseWith
@@ -57,6 +60,9 @@ func (b *Backend) Read(p []byte) (int, error) {
 		}
 		n, err := b.Conn.Read(p)
 		if !Timeout(err) {
+			if n > largeRead {
+				b.acknowledge()
+			}
 			return n, err
 		}
 		if now = time.Since(b.epoch); b.pauses.Load() > 0 {
@@ -64,6 +70,20 @@ func (b *Backend) Read(p []byte) (int, error) {
 		} else if end = max(end, time.Duration(b.active.Load())+b.Silence); end <= now {
 			return 0, err
 		}
+	}
+}
+
+// largeRead is the size from which a response counts as a transfer.
+const largeRead = 8 << 10
+
+// acknowledge stops the delay of ACKs until the next request. Linux delays them on a connection that takes turns. A
+// backend with BBR takes that delay for a slow path, and then paces its responses down to a few MB/s.
+func (b *Backend) acknowledge() {
+	if asked := b.active.Load(); asked != b.acking {
+		b.acking = asked
+		_ = b.raw.Control(func(fd uintptr) { // an error shows in the next Read
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1)
+		})
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Tests wait for a short time to pass, and never for a long one.
@@ -145,6 +147,23 @@ func TestSilent(t *testing.T) {
 		b.SetReadDeadline(Past()) // as that of the last response is, after a while
 		if b.Silent(b, scratch) {
 			t.Errorf("%s: silent", name)
+		}
+	}
+}
+
+func TestALargeResponseIsAcknowledgedWithoutDelay(t *testing.T) {
+	b, theirs := backendPair(t, long, long)
+	for _, size := range []int{1 << 10, 32 << 10, 1 << 10, 32 << 10} {
+		var quick int
+		b.Write([]byte("request"))
+		b.raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0) })
+		theirs.Write(large[:size])
+		if _, err := io.ReadFull(b, make([]byte, size)); err != nil {
+			t.Fatal(err)
+		}
+		b.raw.Control(func(fd uintptr) { quick, _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK) })
+		if size > largeRead && quick != 1 {
+			t.Errorf("after %d bytes, ACKs are still delayed", size)
 		}
 	}
 }
