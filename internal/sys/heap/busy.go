@@ -5,6 +5,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"time"
 )
 
@@ -25,7 +26,7 @@ func MakeRoomWhenBusy(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	p := pacer{room: uint64(min(mostRoom, Usable()/roomShare)), at: time.Now()}
+	p := pacer{room: uint64(min(mostRoom, Usable()/roomShare)), at: time.Now(), percent: usualPercent}
 	p.allocated, _ = readHeap()
 	var watch func()
 	watch = func() {
@@ -35,7 +36,7 @@ func MakeRoomWhenBusy(ctx context.Context) {
 				return
 			}
 			allocated, live := readHeap()
-			debug.SetGCPercent(p.next(time.Now(), allocated, live))
+			debug.SetGCPercent(p.next(time.Now(), allocated, live, forcedCollections()))
 			watch()
 		}, struct{}{})
 	}
@@ -44,18 +45,33 @@ func MakeRoomWhenBusy(ctx context.Context) {
 
 // pacer chooses GOGC for the next collection.
 type pacer struct {
-	room            uint64
-	at              time.Time // of the last collection
-	allocated, live uint64    // then
+	room                    uint64
+	percent                 int
+	at                      time.Time // of the last collection
+	allocated, live, forced uint64    // then
 }
 
-func (p *pacer) next(now time.Time, allocated, live uint64) (percent int) {
+// next gives up the room only by halves, because load comes in waves. An idle program returns its memory all the same,
+// by collections that it forces.
+func (p *pacer) next(now time.Time, allocated, live, forced uint64) (percent int) {
 	fresh, took := allocated-p.allocated, max(now.Sub(p.at), time.Millisecond)
-	growing := live > p.live+fresh/8 // it reads objects, and the memory is needed for those
-	p.at, p.allocated, p.live = now, allocated, live
-	if growing {
-		return usualPercent
+	wanted := uint64(float64(fresh) * calmCycle.Seconds() / took.Seconds())
+	before := live * uint64(p.percent) / 100
+	switch {
+	case live > p.live+fresh/8: // it reads objects, and the memory is needed for those
+		wanted = 0
+	case forced != p.forced:
+		wanted = max(wanted, before)
+	default:
+		wanted = max(wanted, before/2)
 	}
-	wanted := min(uint64(float64(fresh)*calmCycle.Seconds()/took.Seconds()), mostTimes*live, p.room)
-	return max(int(100*wanted/max(live, 1)), usualPercent)
+	p.at, p.allocated, p.live, p.forced = now, allocated, live, forced
+	p.percent = max(int(100*min(wanted, mostTimes*live, p.room)/max(live, 1)), usualPercent)
+	return p.percent
+}
+
+func forcedCollections() uint64 {
+	samples := []metrics.Sample{{Name: "/gc/cycles/forced:gc-cycles"}}
+	metrics.Read(samples)
+	return samples[0].Value.Uint64()
 }

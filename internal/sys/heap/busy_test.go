@@ -22,9 +22,19 @@ func TestOnlyABusyProgramGetsMoreRoom(t *testing.T) {
 		{"a tight limit of memory", 16, 40, 40, 50, 100},
 		{"one that reads many objects", 128, 20, 40, 50, 100},
 	} {
-		p := pacer{room: c.room * MB, live: c.before * MB}
-		if got := p.next(p.at.Add(time.Second), c.perSecond*MB, c.live*MB); got != c.want {
+		p := pacer{room: c.room * MB, live: c.before * MB, percent: usualPercent}
+		if got := p.next(p.at.Add(time.Second), c.perSecond*MB, c.live*MB, 0); got != c.want {
 			t.Errorf("%s: GOGC is %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+func TestTheRoomOutlastsAPauseButNotALowLoad(t *testing.T) {
+	const live = 20 << 20
+	p := pacer{room: mostRoom, live: live, percent: 400}
+	for i, want := range []int{400, 400, 200, 100, 100} { // the first two collections are forced
+		if got := p.next(p.at.Add(time.Minute), p.allocated+live, live, uint64(min(i+1, 2))); got != want {
+			t.Errorf("after collection %d, GOGC is %d, want %d", i, got, want)
 		}
 	}
 }
