@@ -3,8 +3,10 @@ package proxy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -54,6 +56,20 @@ func TestUnfinishedHeadsOfHTTP3UseUpOnlyTheShareOfTheirClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	begins(t, "another client", do(t, overQUIC(other), http.MethodGet, "https://a.test/", nil), "200 web")
+	for i := range 20 {
+		c, err := dialQUICFrom(t, fmt.Sprint("127.0.2.", i+1), s.secure)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.CloseWithError(0, "")
+		for range 100 {
+			last = beginHead(t, c)
+		}
+		last.Read(make([]byte, 1)) // until it is rejected
+	}
+	if _, ok := limits.Budget.TakeMemory(connlimit.Holder{Client: netip.MustParseAddr("192.0.2.1")}, 1); !ok {
+		t.Error("twenty clients of HTTP/3 leave nothing for the clients of TCP")
+	}
 	greedy.CloseWithError(0, "")
 	eventually(t, "the share is free again", func() bool { return tryQUIC(t, s.secure, "a.test", nil) == "200 web" })
 }

@@ -186,7 +186,9 @@ func (w *world) cluster() gateway.Cluster {
 		},
 		HasStream: func(port uint16) bool {
 			return slices.ContainsFunc(w.takenOver(), func(c *model.Controller) bool {
-				return slices.ContainsFunc(c.Streams, func(s model.Stream) bool { return s.Protocol == model.UDP && s.Port == port })
+				return slices.ContainsFunc(c.Streams, func(s model.Stream) bool {
+					return s.Protocol == model.UDP && s.Port == port
+				})
 			})
 		},
 		Labels: func(name string) map[string]string { return w.Namespaces.known[model.ObjectName{Name: name}].Labels },

@@ -107,6 +107,15 @@ func TestGatewaysInManifests(t *testing.T) {
 			[]string{"0 broken", "ConfigMap default/tuning: it is not"}},
 		{"parameters with a wrong version of TLS", tuned + shop + "---\n{apiVersion: v1, kind: ConfigMap, " +
 			"metadata: {name: tuning}, data: {ssl-protocols: TLS13}}\n", http, []string{"refused: ", "ssl-protocols"}},
+		{"parameters with the PROXY protocol", tuned + shop + "---\n{apiVersion: v1, kind: ConfigMap, metadata: " +
+			"{name: tuning}, data: {use-proxy-protocol: 'true', proxy-real-ip-cidr: 192.0.2.0/24}}\n", http,
+			[]string{"one of [192.0.2.0/24]; these must begin with the PROXY protocol"}},
+		{"wrong parameters of an IngressClass", web + "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: p}, " +
+			"data: {ssl-protocols: TLS13}}\n" + document("networking.k8s.io/v1", "IngressClass", "minato", "controller: "+
+			"minato.io/ingress, parameters: {kind: ConfigMap, scope: Namespace, namespace: default, name: p}") +
+			document("networking.k8s.io/v1", "Ingress", "shop", "ingressClassName: minato, rules: [{host: a.example, http: "+
+				"{paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]"), http,
+			[]string{"503", "correct the ConfigMap with the parameters"}},
 		{"a Service beside a route for every host", edge + web + document(gatewayV1, "HTTPRoute", "shop",
 			"parentRefs: [{name: edge}]"), explain.Query{To: "http://web/"}, []string{"delivered: to 10.244."}},
 	} {

@@ -138,8 +138,8 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	leaving, leave := context.WithCancel(stop)
 	defer leave()
 	c.leave = leave
-	// No route is known yet. With a namespace of its own, a client does not use up a share that all others need.
-	holder := connlimit.Holder{Client: c.about.Socket, Namespace: "(HTTP/3 of " + c.about.PeerText + ")"}
+	// No route is known yet. All streams count as one site, so together they leave a quarter of the budget to TCP.
+	holder := connlimit.Holder{Client: c.about.Socket, Namespace: "(HTTP/3)"}
 	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.Head,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {
@@ -241,7 +241,8 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 		w.WriteHeader(http.StatusContinue)
 	}
 	findBody(w, r, h.Silence)
-	if serve(h.Handler, w, r, h.Silence); w.Header().Get("Connection") == "close" {
+	// Beside another stream, which may last for hours, it would have to reject all requests for as long.
+	if serve(h.Handler, w, r, h.Silence); w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
 		c.leave()
 	}
 }

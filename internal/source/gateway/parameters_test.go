@@ -5,7 +5,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -44,10 +43,10 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 		{"the class has defaults", classWith("keep-alive: '300', use-gzip: 'true'"), "a", http, "use-gzip: 'false'",
 			"keep-alive=300 use-gzip=false", ""},
 		{"a Gateway lowers a limit", class, "a", http, "keep-alive: '5'", "keep-alive=5", ""},
-		{"but does not raise it", class, "a", http, "keep-alive: '76', gzip-level: '9'", "", "from 1 to 75"},
+		{"but does not raise it", class, "a", http, "keep-alive: '76', gzip-level: '9'", "", "the most is 75;"},
 		{"unless the class has", classWith("keep-alive: '300'"), "a", http, "keep-alive: '200'", "keep-alive=200", ""},
 		{"an empty value does not undo a limit", classWith("client-body-timeout: '5'"), "a", http,
-			"client-body-timeout: ''", "client-body-timeout=5", "from 1 to 5"},
+			"client-body-timeout: ''", "client-body-timeout=5", "is empty"},
 		{"a Gateway trusts proxies for its own routes", class, "a", http, trust,
 			"proxy-real-ip-cidr=10.0.0.0/8 use-forwarded-headers=true", ""},
 		{"but not for those of others", class, "a", openToAll, trust, "", "open to other namespaces"},
@@ -65,8 +64,17 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 			"ssl-protocols=TLSv1.3", "is empty"},
 		{"a value may come from a file", class, "a", http, `hsts: "\ufefftrue\r\n"`, "hsts=true", ""},
 		{"the level 0 of a class is a limit", classWith("brotli-level: '0'"), "a", http, "brotli-level: '4'",
-			"brotli-level=0", "from 1 to 1"},
-		{"and raises no limit", classWith("gzip-level: '99'"), "a", http, "gzip-level: '9'", "", "from 1 to 1"},
+			"brotli-level=0", "the most is 1;"},
+		{"a unit is no number", class, "a", http, "keep-alive: 30s", "", "number"},
+		{"keys that protect nothing are only reported", class, "a", http,
+			"ssl-redirect: 'false', enable-modsecurity: 'false', whitelist-source-range: ''", "", "key ssl-redirect"},
+		{"a key that needs another one says so", class, "a", http, "hsts-max-age: '5'", "", "it needs hsts"},
+		{"and so do ranges without a use", class, "a", http, "proxy-real-ip-cidr: 10.0.0.0/8", "", "needs enable-real-ip or"},
+		{"types have no commas", class, "a", http, "use-gzip: 'true', gzip-types: 'a/b,c/d'", "use-gzip=true", "no commas"},
+		{"HTTP/3 is not listed if it is not served", class, "a", http, "use-http3: 'true', ssl-protocols: TLSv1.2",
+			"ssl-protocols=TLSv1.2", "needs TLSv1.3"},
+		{"or if its value is wrong", class, "a", http, "use-http3: 'yes'", "", `write "true"`},
+		{"and raises no limit", classWith("gzip-level: '99'"), "a", http, "gzip-level: '9'", "", "the most is 1;"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			g := gatewayIn(fill(t, source.NewBuilder(), c.class, gateway(c.namespace+"/edge", c.spec, ownParameters),
@@ -226,16 +234,9 @@ func TestHTTP3GivesWayToUDPServicesAtItsTargetPort(t *testing.T) {
 		})
 		g := gatewayIn(b.Current(), "default")
 		accepted, _ := g.Conditions.Get(model.Accepted)
-		if taken := port == "28015"; g.Ports[0].HTTP3 == taken || strings.Contains(accepted.Message, "udp-services") != taken {
+		if taken := port == "28015"; g.Ports[0].HTTP3 == taken ||
+			strings.Contains(accepted.Message, "udp-services") != taken {
 			t.Errorf("with a stream at port %s, the Gateway has %+v and %q", port, g.Ports, accepted.Message)
 		}
-	}
-}
-
-func TestTheReadTimeoutOfATenantRaisesNoLimitForClients(t *testing.T) {
-	g := gatewayIn(fill(t, source.NewBuilder(), class, gateway("a/edge", http, ownParameters),
-		configMap("a/p", "proxy-read-timeout: '86400'")), "a")
-	if got := g.Parameters.Connections.Body; got != time.Minute {
-		t.Errorf("a client may send nothing of a body for %s", got)
 	}
 }

@@ -1,7 +1,6 @@
 package nginx
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -61,21 +60,14 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 		g.addParameters(m)
 	}
 	keys, p := g.readParameters("the parameters"), new(model.Parameters)
+	p.Backends, p.HTTP3 = p.Backends.OrTimeouts(keys.Policy.Upstream), keys.flag("use-http3")
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
-		p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
-	}
-	p.Backends = p.Backends.OrTimeouts(keys.Policy.Upstream)
-	switch on := keys.flag("use-http3"); {
-	case on && g.Edge.ProxyProtocol:
-		keys.problem("use-http3", "it has no effect beside use-proxy-protocol, because %s", noProxyHeader)
-	case on && g.TLS.Versions == model.OnlyTLS12:
-		keys.problem("use-http3", "it has no effect, because HTTP/3 needs TLSv1.3 in ssl-protocols")
-	default:
-		p.HTTP3 = on
-	}
-
-	if slices.ContainsFunc(all, func(m ParameterMap) bool { return m.Tenant && m.Data["proxy-read-timeout"] != "" }) {
-		g.Connections.Body = cmp.Or(g.Connections.Body, model.DefaultSilence) // or that key would raise this limit
+		if why := g.whyIdle(key, p.HTTP3); why == "" {
+			p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
+		} else {
+			g.Findings.Add(model.SettingIgnored.Findingf("key %s of the parameters has no effect, because %s", key, why))
+			p.HTTP3 = p.HTTP3 && key != "use-http3"
+		}
 	}
 
 	// The readers also fill in the defaults of ingress-nginx, so only these parts are taken.
@@ -93,6 +85,30 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 	return c
 }
 
+// enablers has the keys that turn on the others with a prefix. The levels are missing, because a class may have them
+// only as limits.
+var enablers = []struct{ prefix, keys string }{{"hsts-", "hsts"}, {"gzip-min", "use-gzip"}, {"gzip-types", "use-gzip"},
+	{"brotli-min", "enable-brotli"}, {"brotli-types", "enable-brotli"},
+	{"forwarded-for-header", "enable-real-ip use-forwarded-headers"},
+	{"proxy-real-ip-cidr", "enable-real-ip use-forwarded-headers use-proxy-protocol"}}
+
+// whyIdle says why the other keys leave a valid one without an effect; empty if they do not.
+func (g *Global) whyIdle(key string, http3 bool) string {
+	switch {
+	case key == "use-http3" && http3 && g.Edge.ProxyProtocol:
+		return "use-proxy-protocol is on, and " + noProxyHeader
+	case key == "use-http3" && http3 && g.TLS.Versions == model.OnlyTLS12:
+		return "HTTP/3 needs TLSv1.3 in ssl-protocols"
+	}
+	for _, s := range enablers {
+		on := strings.Fields(s.keys)
+		if strings.HasPrefix(key, s.prefix) && !slices.ContainsFunc(on, func(k string) bool { return g.data[k] != "" }) {
+			return "it needs " + strings.Join(on, " or ")
+		}
+	}
+	return ""
+}
+
 // readParameters runs the readers of all keys that parameters may have.
 func (g *Global) readParameters(title string) *reader {
 	keys := keyReader(title, g.data)
@@ -102,6 +118,7 @@ func (g *Global) readParameters(title string) *reader {
 	g.readCompression(keys)
 	g.readHeaders(keys)
 	keys.backends()
+	keys.flag("use-http3") // it reports an invalid value
 	return keys
 }
 
@@ -140,7 +157,7 @@ func (g *Global) addParameters(m ParameterMap) {
 			} else {
 				g.Findings.Add(faults...) // an earlier value stays
 			}
-		case mayProtect(key):
+		case mayProtect(key, m.Data[key]):
 			g.Closed.All = append(g.Closed.All, fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
 				key, m.Name, why))
 		default:
@@ -149,12 +166,20 @@ func (g *Global) addParameters(m ParameterMap) {
 	}
 }
 
-// mayProtect reports whether a key looks like one that keeps requests out. It does not read the value, which may be
+// mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
-func mayProtect(key string) bool {
+func mayProtect(key, value string) bool {
 	key = strings.ReplaceAll(strings.ToLower(key), "_", "-")
-	return strings.HasPrefix(key, "ssl-") || strings.HasPrefix(key, "tls") || strings.HasSuffix(key, "-source-range") ||
-		len(ReadConfigMap(model.ObjectName{}, map[string]string{key: "true"}).Protecting) > 0
+	if _, err := strconv.ParseBool(value); err != nil && value != "" {
+		value = "true"
+	}
+	switch {
+	case value == "", listed("ssl-redirect ssl-buffer-size", key), strings.HasPrefix(key, "ssl-session-"):
+		return false
+	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.HasSuffix(key, "-source-range"):
+		return true
+	}
+	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0
 }
 
 // faultsOf says why a value cannot be used. It leaves the lists that protect to unsafeParameters.
@@ -162,6 +187,9 @@ func faultsOf(m ParameterMap, key string) model.Findings {
 	switch {
 	case m.Data[key] == "":
 		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s is empty, and has no effect", key, m.Name)}
+	case strings.HasSuffix(key, "-types") && strings.Contains(m.Data[key], ","):
+		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s has no effect; put spaces between the "+
+			"types, and no commas", key, m.Name)}
 	case listed("ssl-protocols ssl-ciphers proxy-real-ip-cidr", key):
 		return nil
 	}
@@ -183,8 +211,8 @@ func (g *Global) whyUnused(m ParameterMap, key string) string {
 		if ofClass, err := strconv.Atoi(g.data[key]); err == nil && (ofClass > 0 || strings.HasSuffix(key, "-level")) {
 			most = max(ofClass, 1)
 		}
-		if n, _ := strconv.Atoi(m.Data[key]); n < 1 || n > most { // 0 if it is not a number
-			return fmt.Sprintf("a Gateway may only choose from 1 to %d; its GatewayClass can allow more", most)
+		if n, err := strconv.Atoi(m.Data[key]); err == nil && (n < 1 || n > most) { // faultsOf reports other texts
+			return fmt.Sprintf("for a Gateway, the least is 1 and the most is %d; its GatewayClass can allow more", most)
 		}
 	}
 	return ""
@@ -202,7 +230,7 @@ func (g *Global) unsafeParameters(keys *reader) (all []string) {
 	}
 	if len(g.Forwarding) > 0 && !g.knowsProxies(keys) {
 		all = append(all, fmt.Sprintf("%s (it needs proxy-real-ip-cidr with the ranges of the proxies in front, such as "+
-			"192.0.2.0/24)", g.Forwarding[0]))
+			"192.0.2.0/24, but that has %.60q)", g.Forwarding[0], keys.text("proxy-real-ip-cidr")))
 	}
 	return all
 }

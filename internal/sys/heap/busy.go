@@ -36,7 +36,8 @@ func MakeRoomWhenBusy(ctx context.Context) {
 				return
 			}
 			allocated, live := readHeap()
-			debug.SetGCPercent(p.next(time.Now(), allocated, live, forcedCollections()))
+			roots, forced := readCollector()
+			debug.SetGCPercent(p.next(time.Now(), allocated, live+roots, forced))
 			watch()
 		}, struct{}{})
 	}
@@ -70,8 +71,10 @@ func (p *pacer) next(now time.Time, allocated, live, forced uint64) (percent int
 	return p.percent
 }
 
-func forcedCollections() uint64 {
-	samples := []metrics.Sample{{Name: "/gc/cycles/forced:gc-cycles"}}
+// readCollector returns the bytes of stacks and globals, to which GOGC applies too, and counts forced collections.
+func readCollector() (roots, forced uint64) {
+	samples := []metrics.Sample{{Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
+		{Name: "/gc/cycles/forced:gc-cycles"}}
 	metrics.Read(samples)
-	return samples[0].Value.Uint64()
+	return samples[0].Value.Uint64() + samples[1].Value.Uint64(), samples[2].Value.Uint64()
 }

@@ -65,13 +65,19 @@ func (a Conditions) ListenerReported(g *model.Gateway, l *model.Listener) (all m
 	return all, generation
 }
 
+// CorrectParameters is the cure for a Gateway or a class whose parameters cannot be used.
+const CorrectParameters = "create or correct the ConfigMap with the parameters"
+
 // Unaccepted says why a Gateway may not be served; empty if it seems to be.
 func (a Conditions) Unaccepted(g *model.Gateway) (why string, advice []string, certain bool) {
 	if why, advice = a.Classless(g); why != "" {
 		return why, advice, true
 	}
 	if c, ok := g.Conditions.Get(model.Accepted); ok && !c.True && c.Reason != "ListenersNotValid" {
-		return fmt.Sprintf("%s is not accepted: %s (%s)", g.Ref, c.Message, c.Reason), nil, a.Own(g)
+		if c.Reason == "InvalidParameters" && g.Parameters != nil {
+			advice = []string{CorrectParameters}
+		}
+		return fmt.Sprintf("%s is not accepted: %s (%s)", g.Ref, c.Message, c.Reason), advice, a.Own(g)
 	}
 	if !a.Quotes(g) || a.Assumed[g.Ref].MadeUp {
 		return "", nil, false

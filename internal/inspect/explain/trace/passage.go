@@ -43,7 +43,10 @@ func (t approach) followGateway(g *model.Gateway, port uint16) {
 	byKernel := p.l != nil && !p.l.Protocol.Proxied() && p.api.Own(g) && t.r.Addr.IsValid() && t.r.Kind != ""
 	p.path.Proxied = !byKernel
 	if t.r.Verdict != explain.Delivered && p.l != nil && !p.l.Valid && p.api.Own(g) { // so its Service has no endpoints
-		why, advice := cause.InvalidListener(g, p.l)
+		why, advice, refused := p.api.Unaccepted(g)
+		if !refused {
+			why, advice = cause.InvalidListener(g, p.l)
+		}
 		t.r.End(t.r.Verdict, "%s", why)
 		t.r.Advice = advice
 		t.r.Blame(explain.Diagnosis{Cure: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
@@ -65,6 +68,9 @@ func (t approach) followGateway(g *model.Gateway, port uint16) {
 		return
 	}
 	t.r.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), Others: e.Others, Rewritten: e.Path}
+	if c := g.Parameters; c != nil && c.Edge.ProxyProtocol {
+		t.r.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol", c.Edge.Trusted)
+	}
 	p.certificate()
 	p.answer(e, node)
 	if e.Rule != nil {

@@ -112,6 +112,9 @@ func (t proxy) followRequest() {
 		d := explain.Diagnosis{Cause: e.Advice[0], Cure: "correct the Ingress; `minato explain --all` lists its faults"}
 		if e.Pool != nil && e.Pool.Problem.Is(model.BackendPortMissing) {
 			d.Cure = fmt.Sprintf("in %s, name a port of the Service: %s", e.Rule.Source, explain.PortList(service))
+		} else if e.Rule != nil && e.Rule.Controller != nil && !e.Rule.Controller.TakenOver() &&
+			len(e.Rule.Controller.Unprotected) > 0 {
+			d.Cure = cause.CorrectParameters
 		} else if e.Rule != nil && e.Rule.Closed() && t.annotationsClose(e.Rule) {
 			d = explain.Split(d.Cause)
 			d.Cure = fmt.Sprintf("correct these annotations of %s, or %s", e.Rule.Source, d.Cure)
