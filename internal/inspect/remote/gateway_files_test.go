@@ -111,7 +111,7 @@ func TestGatewaysInManifests(t *testing.T) {
 			"{name: tuning}, data: {use-proxy-protocol: 'true', proxy-real-ip-cidr: 192.0.2.0/24}}\n", http,
 			[]string{"one of [192.0.2.0/24]; these must begin with the PROXY protocol"}},
 		{"wrong parameters of an IngressClass", web + "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: p}, " +
-			"data: {ssl-protocols: TLS13}}\n" + document("networking.k8s.io/v1", "IngressClass", "minato", "controller: "+
+			"data: {ssl-protocols: TLS13}}\n---\n" + document("networking.k8s.io/v1", "IngressClass", "minato", "controller: "+
 			"minato.io/ingress, parameters: {kind: ConfigMap, scope: Namespace, namespace: default, name: p}") +
 			document("networking.k8s.io/v1", "Ingress", "shop", "ingressClassName: minato, rules: [{host: a.example, http: "+
 				"{paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]"), http,
