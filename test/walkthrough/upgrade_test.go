@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -40,8 +41,9 @@ func objects(t *testing.T, w *world.World) string {
 			kinds = append(kinds, kind)
 		}
 	}
-	return w.Kubectl(t, "get", strings.Join(kinds, ","), "--all-namespaces", "--no-headers",
+	table := w.Kubectl(t, "get", strings.Join(kinds, ","), "--all-namespaces", "--no-headers",
 		"-o=custom-columns=:.kind,:.metadata.namespace,:.metadata.name,:.metadata.uid")
+	return regexp.MustCompile(" +").ReplaceAllString(table, " ") // a new object can widen a column
 }
 
 // `make test-upgrade` builds the previous release and sets MINATO_PREVIOUS.

@@ -158,12 +158,12 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	running.Go(func() {
 		for s, err := conn.AcceptStream(c.abort); err == nil; s, err = conn.AcceptStream(c.abort) {
 			claim, ok := h.Budget.TakeMemory(holder, streamMemory)
-			if c.streams.Add(1); !ok || leaving.Err() != nil {
-				c.streams.Add(-1)
+			if !ok || leaving.Err() != nil {
 				claim.Release()
 				reject(s)
 				continue
 			}
+			c.streams.Add(1)
 			running.Go(func() {
 				raw.HandleRequestStream(s)
 				claim.Release()
@@ -235,7 +235,8 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}
-	delete(r.Header, "Host")                                       // quic-go has compared it with r.Host
+	delete(r.Header, "Host") // quic-go has compared it with r.Host
+
 	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // net/http does this for HTTP/2
 		delete(r.Header, "Expect")
 		w.WriteHeader(http.StatusContinue)
