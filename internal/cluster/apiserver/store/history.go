@@ -62,6 +62,9 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	}
 }
 
+// burst is the number of revisions between two ticks from which it is worth freeing what etcd keeps of them.
+const burst = 200
+
 func (h *housekeeper) compactByTime(ctx context.Context) error {
 	old := h.timeMark
 	next, err := h.advance(ctx) // so that the newest revision of a quiet store expires too, as in upstream
@@ -69,7 +72,7 @@ func (h *housekeeper) compactByTime(ctx context.Context) error {
 		return err
 	}
 	if h.timeMark = next; next-old > burst {
-		h.forget(ctx, next)
+		h.etcd.Server.ForceSnapshot() // lets it drop the entries of its log
 	}
 	return h.compact(ctx, old)
 }

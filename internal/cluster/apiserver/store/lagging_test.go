@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
+// etcd 3.6.8 kept them until it read for another such watch.
 func TestTheEventsOfALaggingWatchAreFreed(t *testing.T) {
 	const events, size = 40, 512 << 10
 	s := start(t, t.TempDir())
@@ -20,17 +21,14 @@ func TestTheEventsOfALaggingWatchAreFreed(t *testing.T) {
 	}
 	_, err := client.Put(t.Context(), "small", "")
 	must(t, err)
-	<-client.Watch(t.Context(), "small", clientv3.WithRev(1)) // etcd reads the events of all keys for it
 	inUse := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
+	s.etcd.Server.KV().Commit() // so that no pending write is freed in place of the events
 	before := inUse()
-
-	revision, err := s.advance(t.Context())
-	must(t, err)
-	(&housekeeper{Store: s}).forget(t.Context(), revision)
-	await(t, "free memory", func() bool { return before-inUse() > events*size*3/4 })
+	<-client.Watch(t.Context(), "small", clientv3.WithRev(1)) // etcd reads the events of all keys for it
+	await(t, "free memory", func() bool { return inUse()-before < events*size/4 })
 }
