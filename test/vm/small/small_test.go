@@ -15,6 +15,7 @@ import (
 // suites install every kind of rule in both families: those for Services, policies, nodes, host ports and others.
 var suites = []guest.Suite{
 	{Package: "minato/internal/dataplane/nftables/rules", Tests: []string{"TestTheKernelAcceptsEveryKindOfRule"}},
+	{Package: "minato/internal/sys/nfnl", Tests: []string{"TestAFlowIsFoundByItsReplyAndDeleted"}},
 	{Package: "minato/test/netns", Tests: []string{"TestIPv6", "TestNodePortsAtAllAddresses",
 		"TestAConnectionThatBeganBeforeTheRulesGetsThrough"}},
 	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
