@@ -55,7 +55,8 @@ func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.
 	a.opening, a.endOpening = context.WithCancel(a.life)
 	a.twins = map[netip.AddrPort]*udpTwin{}
 	for _, l := range secure {
-		a.twins[addrOf(l.Addr())] = &udpTwin{at: addrOf(l.Addr())}
+		at := wire.AddrOf(l.Addr())
+		a.twins[at] = &udpTwin{at: at}
 	}
 	for i, l := range a.listeners {
 		a.unopened.Go(func() { a.accept(l, i >= len(plain)) })
@@ -131,13 +132,13 @@ type opened struct {
 // open reads what comes before the first request: the PROXY protocol, and the handshake of TLS.
 func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	cfg := &a.server.cfg
-	peer := addrOf(socket.RemoteAddr())
-	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: addrOf(socket.LocalAddr()).Port(),
+	peer, local := wire.AddrOf(socket.RemoteAddr()), wire.AddrOf(socket.LocalAddr())
+	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: local.Port(),
 		Gateway: a.gateway, Socket: peer.Addr().WithZone("")}
 	if err := a.admit(c.about.Socket, func() bool { return translated(socket) }); err != nil {
 		return c, err
 	}
-	if twin := a.twins[addrOf(socket.LocalAddr())]; twin != nil {
+	if twin := a.twins[local]; twin != nil {
 		c.about.HasTwin = &twin.open
 	}
 	if c.Conn, err = wire.New(socket, cfg.Timeouts.Client); err != nil {

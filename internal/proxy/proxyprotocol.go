@@ -17,14 +17,6 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// addrOf returns the zero value for anything but a TCP address.
-func addrOf(a net.Addr) netip.AddrPort {
-	if t, ok := a.(*net.TCPAddr); ok {
-		return netip.AddrPortFrom(t.AddrPort().Addr().Unmap(), t.AddrPort().Port())
-	}
-	return netip.AddrPort{}
-}
-
 // proxyHeaderTime is how long a header may take, as in ingress-nginx.
 const proxyHeaderTime = 5 * time.Second
 

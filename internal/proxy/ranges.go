@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/model"
+	"minato/internal/proxy/wire"
 )
 
 var (
@@ -56,7 +57,7 @@ func translated(socket net.Conn) bool {
 	if err != nil {
 		return false
 	}
-	local := addrOf(socket.LocalAddr())
+	local := wire.AddrOf(socket.LocalAddr())
 	var original netip.AddrPort
 	_ = raw.Control(func(fd uintptr) { original = originalDestination(int(fd), local.Addr().Is6()) }) // or it is closed
 	return original.IsValid() && original != netip.AddrPortFrom(local.Addr().WithZone(""), local.Port())

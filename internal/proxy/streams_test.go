@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/proxy/wire"
 	"minato/internal/sys/handover"
 )
 
@@ -159,7 +160,7 @@ func TestStreamsSpeakTheProxyProtocol(t *testing.T) {
 				}
 			}, greeting(t, "a"))
 			client := w.dial("127.0.0.2")
-			want := strings.NewReplacer("PEER", fmt.Sprint(addrOf(client.LocalAddr()).Port()),
+			want := strings.NewReplacer("PEER", fmt.Sprint(wire.AddrOf(client.LocalAddr()).Port()),
 				"PORT", fmt.Sprint(w.class.Streams[0].Port)).Replace(c.want)
 			if got := w.finish(client, c.send); got != want {
 				t.Errorf("got %q, want %q", got, want)

@@ -66,8 +66,9 @@ func (f ingressFront) initial() *corev1.Service {
 func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
 	ports := slices.Clone(f.ports)
 	for _, n := range f.nodes {
-		if copy(ports, httpPorts(n.ports)); slices.Contains(f.ports, http3Port) {
-			ports[slices.Index(f.ports, http3Port)].target = n.ports.HTTPS
+		copy(ports, httpPorts(n.ports))
+		if i := slices.Index(f.ports, http3Port); i >= 0 {
+			ports[i].target = n.ports.HTTPS
 		}
 		if a := n.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6); a.IsValid() {
 			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{a.String()},

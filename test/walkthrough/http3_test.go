@@ -146,7 +146,7 @@ func servePages(t *testing.T, w *world.World, addr string, finish <-chan struct{
 	t.Cleanup(func() { server.Close() })
 }
 
-// applyHTTP3Site returns the hash by which Chromium trusts the certificate.
+// applyHTTP3Site creates the objects. It returns the hash of the certificate's key, which Chromium is told to trust.
 func applyHTTP3Site(t *testing.T, w *world.World, backend string) (pin string) {
 	dir := certificate(t, "gateway.test", "ingress.test")
 	crt, key, file := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "site.yaml")

@@ -18,6 +18,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"minato/internal/proxy/message"
+	"minato/internal/proxy/wire"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/wake"
 )
@@ -79,7 +80,7 @@ func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
 			abort, closeConn := context.WithCancel(life)
 			context.AfterFunc(ctx, closeConn)
 			c := &quicConn{abort: abort}
-			if c.QUICClient, err = h.Admit(ctx, peerOf(from.RemoteAddr), closeConn); err != nil {
+			if c.QUICClient, err = h.Admit(ctx, wire.AddrOf(from.RemoteAddr), closeConn); err != nil {
 				return nil, err
 			}
 			return context.WithValue(c.Context, quicKey{}, c), nil
@@ -121,11 +122,6 @@ func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
 
 func farewell(c *quic.Conn) {
 	_ = c.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
-}
-
-func peerOf(a net.Addr) netip.AddrPort {
-	peer := a.(*net.UDPAddr).AddrPort()
-	return netip.AddrPortFrom(peer.Addr().Unmap(), peer.Port())
 }
 
 // serveConn returns when the connection has ended. Its client is always told so, because UDP has no reset.
@@ -231,7 +227,8 @@ func (c *quicConn) awaitQuiet() {
 }
 
 func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request) {
-	if peerOf(c.conn.RemoteAddr()).Addr() != c.about.Peer { // QUIC lets a client move, but only one address was admitted
+	// QUIC lets a client move, but only one address was admitted.
+	if wire.AddrOf(c.conn.RemoteAddr()).Addr() != c.about.Peer {
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -183,3 +184,13 @@ func Timeout(err error) bool { return err != nil && errors.Is(err, os.ErrDeadlin
 
 // Past is a deadline that ends a wait at once.
 func Past() time.Time { return time.Unix(1, 0) }
+
+// AddrOf returns the address of a TCP or UDP socket, with IPv4 unmapped; the zero value for any other.
+func AddrOf(a net.Addr) netip.AddrPort {
+	ip, ok := a.(interface{ AddrPort() netip.AddrPort })
+	if !ok {
+		return netip.AddrPort{}
+	}
+	at := ip.AddrPort()
+	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+}

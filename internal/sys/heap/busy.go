@@ -5,7 +5,6 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
-	"runtime/metrics"
 	"time"
 )
 
@@ -36,7 +35,8 @@ func MakeRoomWhenBusy(ctx context.Context) {
 				return
 			}
 			allocated, live := readHeap()
-			roots, forced := readCollector()
+			roots := readMetric("/gc/scan/stack:bytes") + readMetric("/gc/scan/globals:bytes") // GOGC applies to them too
+			forced := readMetric("/gc/cycles/forced:gc-cycles")
 			debug.SetGCPercent(p.next(time.Now(), allocated, live+roots, forced))
 			watch()
 		}, struct{}{})
@@ -69,12 +69,4 @@ func (p *pacer) next(now time.Time, allocated, live, forced uint64) (percent int
 	p.at, p.allocated, p.live, p.forced = now, allocated, live, forced
 	p.percent = max(int(100*min(wanted, mostTimes*live, p.room)/max(live, 1)), usualPercent)
 	return p.percent
-}
-
-// readCollector returns the bytes of stacks and globals, to which GOGC applies too, and counts forced collections.
-func readCollector() (roots, forced uint64) {
-	samples := []metrics.Sample{{Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
-		{Name: "/gc/cycles/forced:gc-cycles"}}
-	metrics.Read(samples)
-	return samples[0].Value.Uint64() + samples[1].Value.Uint64(), samples[2].Value.Uint64()
 }

@@ -2,15 +2,10 @@ package heap
 
 import (
 	"runtime/debug"
-	"runtime/metrics"
 	"testing"
 )
 
-func percent() int {
-	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}}
-	metrics.Read(samples)
-	return int(samples[0].Value.Uint64())
-}
+func percent() int { return int(readMetric("/gc/gogc:percent")) }
 
 func TestTheHeapGrowsFreelyUntilTheStartIsOver(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))

@@ -70,7 +70,11 @@ func (c *idleCollector) due(allocated, live uint64) bool {
 }
 
 func readHeap() (allocated, live uint64) {
-	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	return readMetric("/gc/heap/allocs:bytes"), readMetric("/gc/heap/live:bytes")
+}
+
+func readMetric(name string) uint64 {
+	samples := []metrics.Sample{{Name: name}}
 	metrics.Read(samples)
-	return samples[0].Value.Uint64(), samples[1].Value.Uint64()
+	return samples[0].Value.Uint64()
 }

@@ -62,7 +62,7 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	}
 }
 
-// burst is the number of revisions between two ticks from which it is worth freeing what etcd keeps of them.
+// burst is how many revisions between two ticks make a snapshot worthwhile, which frees etcd's log.
 const burst = 200
 
 func (h *housekeeper) compactByTime(ctx context.Context) error {
