@@ -77,6 +77,13 @@ func IsStreamTarget(all []*Controller, port uint16) bool {
 	})
 }
 
+// HasUDPStream reports whether udp-services of some class has a port. HTTP/3 of a Gateway yields that port.
+func HasUDPStream(all []*Controller, port uint16) bool {
+	return slices.ContainsFunc(all, func(c *Controller) bool {
+		return slices.ContainsFunc(c.Streams, func(s Stream) bool { return s.Protocol == UDP && s.Port == port })
+	})
+}
+
 // takeSlot marks the first free slot from wanted on, and returns it; -1 if all are taken.
 func takeSlot(taken []bool, wanted int) int {
 	for n := range taken {

@@ -184,14 +184,8 @@ func (w *world) cluster() gateway.Cluster {
 			o := cmp.Or(w.CAs.known[name], NoCAs(name, nil))
 			return w.Policy.parameterMap(name, o.data, o.missing), w.CAs.read(name)
 		},
-		HasStream: func(port uint16) bool {
-			return slices.ContainsFunc(w.takenOver(), func(c *model.Controller) bool {
-				return slices.ContainsFunc(c.Streams, func(s model.Stream) bool {
-					return s.Protocol == model.UDP && s.Port == port
-				})
-			})
-		},
-		Labels: func(name string) map[string]string { return w.Namespaces.known[model.ObjectName{Name: name}].Labels },
+		HasStream: func(port uint16) bool { return model.HasUDPStream(w.takenOver(), port) },
+		Labels:    func(name string) map[string]string { return w.Namespaces.known[model.ObjectName{Name: name}].Labels },
 	}
 }
 

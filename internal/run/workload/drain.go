@@ -87,7 +87,7 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 			}
 			e.ready = e.ready || b.Ready && !svc.PublishNotReady
 			e.last = e.last || !anywhere
-			e.udp = e.udp || b.Protocol == model.UDP && !forHTTP3(b.Addr.Port())
+			e.udp = e.udp || b.Protocol == model.UDP && !forHTTP3(s, b.Addr.Port())
 			e.local = e.local || !onNode && svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local
 		}
 	}
@@ -96,8 +96,9 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 
 // forHTTP3 reports whether a UDP port of the pod is one for HTTP/3. Those flows must last until the proxy has finished
 // their requests, and has told the clients to leave.
-func forHTTP3(port uint16) bool {
-	return port == statuswriter.FrontPorts.HTTPS || model.IsTargetPort(int(port))
+func forHTTP3(s *model.Snapshot, port uint16) bool {
+	return port == statuswriter.FrontPorts.HTTPS ||
+		model.IsTargetPort(int(port)) && !model.HasUDPStream(s.Controllers, port)
 }
 
 // drainer decides when a pod has drained.

@@ -50,6 +50,7 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 		"UDP flows must move":                 {protocol: model.UDP, state: terminating, other: "b", unready: true},
 		"UDP flows have nowhere to go":        {protocol: model.UDP, state: terminating},
 		"those of HTTP/3 end by themselves":   {protocol: model.UDP, state: terminating, other: "b", port: 28000},
+		"udp-services among its ports":        {protocol: model.UDP, other: "b", port: 28015, unready: true},
 		"TCP needs no help":                   {protocol: model.TCP, state: terminating, other: "b"},
 		"it ends without being deleted":       {protocol: model.TCP, state: ready, other: "b", unready: true},
 		"the last one of a node":              {protocol: model.TCP, state: ready, other: "b", balanced: true, local: true},
@@ -66,7 +67,10 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 		if c.balanced {
 			svc.Type, svc.ExternalTrafficPolicy = model.TypeLoadBalancer, model.Local
 		}
-		e := findEndpoints(model.Empty().With(func(e *model.Edit) { e.SetService(svc) }), []netip.Addr{self})
+		e := findEndpoints(model.Empty().With(func(e *model.Edit) {
+			e.SetService(svc)
+			e.SetControllers([]*model.Controller{{Streams: []model.Stream{{Port: 28015, Protocol: model.UDP}}}})
+		}), []netip.Addr{self})
 		if !e.listed || e.turnUnready() != c.unready || e.local != c.local {
 			t.Errorf("%s: %+v, unready: %t", name, e, e.turnUnready())
 		}
