@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/typo"
 )
 
 // Reason says why a fully qualified name has no address, and which name may be meant.
@@ -108,7 +109,7 @@ func (x *explaining) noNamespace(ns string) {
 		x.advise("the Service comes first: %s", x.full(ns, x.labels[n-3], "svc"))
 	}
 	for other := range x.s.Namespaces() {
-		if Similar(other, ns) {
+		if typo.Similar(other, ns) {
 			x.advise("did you mean namespace %s?", other)
 		}
 	}
@@ -175,7 +176,7 @@ func (x *explaining) noService(n model.ServiceName) {
 				x.because("Service %s exists in namespace %s, not in %s", n.Name, o.Namespace, n.Namespace)
 			}
 			x.advise("ask for %s", x.full(append(below, o.Name, o.Namespace, "svc")...))
-		case o.Namespace == n.Namespace && Similar(o.Name, n.Name):
+		case o.Namespace == n.Namespace && typo.Similar(o.Name, n.Name):
 			x.advise("did you mean %s?", x.full(append(below, o.Name, o.Namespace, "svc")...))
 		}
 	}
@@ -211,7 +212,7 @@ func (x *explaining) endpoint(s *model.Service, label string) {
 		}
 	}
 	for b := range s.AllBackends() {
-		if b.Ready && Similar(b.Hostname, label) {
+		if b.Ready && typo.Similar(b.Hostname, label) {
 			x.advise("did you mean %s?", b.Hostname)
 		}
 	}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
-	"minato/internal/dns"
 	"minato/internal/model"
 	"minato/internal/sys/controlsocket"
+	"minato/internal/text/typo"
 )
 
 // Requested finds the Service of a selector: svc/NAME, svc/NAMESPACE/NAME, NAMESPACE/NAME or NAME. Without a selector
@@ -34,7 +34,7 @@ func NotFound(s *model.Snapshot, name model.ServiceName) error {
 		switch n := svc.Name; {
 		case n.Name == name.Name:
 			hint = fmt.Sprintf("there is one in namespace %s (add -n %[1]s)", n.Namespace)
-		case n.Namespace == name.Namespace && dns.Similar(n.Name, name.Name):
+		case n.Namespace == name.Namespace && typo.Similar(n.Name, name.Name):
 			hint = fmt.Sprintf("did you mean %s?", n.Name)
 		default:
 			continue

@@ -57,7 +57,13 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 		{"beside the ConfigMap of the class, all is allowed", classWith(""), "admin", openToAll,
 			trust + ", keep-alive: '300'", "keep-alive=300 proxy-real-ip-cidr=10.0.0.0/8 use-forwarded-headers=true", ""},
 		{"an unknown key is reported", class, "a", http, "use-gzpi: 'true', add-headers: b/secret", "",
-			"key use-gzpi of ConfigMap a/p has no effect"},
+			"key use-gzpi of ConfigMap a/p has no effect, because parameters have no such key, but they have use-gzip"},
+		{"an age with a unit is not sent", class, "a", http, "hsts: 'true', hsts-max-age: 1h", "hsts=true", "has no effect"},
+		{"a key that is off enables nothing", class, "a", http, "enable-real-ip: 'false', proxy-real-ip-cidr: 10.0.0.0/8",
+			"enable-real-ip=false", "needs enable-real-ip or"},
+		{"the PROXY protocol wins over a header", class, "a", http,
+			"enable-real-ip: 'true', use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/8",
+			"proxy-real-ip-cidr=10.0.0.0/8 use-proxy-protocol=true", "names the client instead"},
 		{"and so is a wrong value", class, "a", http, "use-gzip: sure", "", `write "true" or "false"`},
 		{"which leaves that of the class", classWith("hsts: 'true'"), "a", http, "hsts: sure", "hsts=true", `write "true"`},
 		{"as an empty one does", classWith("ssl-protocols: TLSv1.3"), "a", http, "ssl-protocols: ''",
@@ -101,6 +107,8 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		"ssl-ciphers: RC4", "ssl-ecdh-curve: X25519", "whitelist-source-range: 10.0.0.0/8", "global-auth-url: 'http://a'",
 		"SSL_Protocols: TLSv1.3", "allowlist-source-range: 10.0.0.0/8", `block-user-agents: '~^\pL{990}$'`,
 		trust + ", forwarded-for-header: 'X-Real-IP:'", "enable-real-ip: sure", "}, binaryData: {hsts: //50AA==",
+		trust + ", forwarded-for-headr: X-Real-IP", "sl-protocols: TLSv1.3", "block-cidr: 10.0.0.0/8",
+		"whitelist-source-ranges: 10.0.0.0/8",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {
 		own := configMap("a/p", data)
 		if data == "missing" {
@@ -111,6 +119,9 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		g := gatewayIn(s, "a")
 		if c, _ := g.Conditions.Get(model.Accepted); c.True || c.Reason != "InvalidParameters" || len(g.Ports) > 0 {
 			t.Errorf("%s: got %v with the ports %v", data, c, g.Ports)
+		}
+		if text := textOf(s); strings.Contains(text, "usual ones") {
+			t.Errorf("%s: the Gateway is refused, but is told of a fallback:\n%s", data, text)
 		}
 		if other := gatewayIn(s, "b"); !other.Conditions.Is(model.Accepted) {
 			t.Errorf("%s: the Gateway of another namespace has %v", data, other.Conditions)

@@ -117,9 +117,9 @@ func rarelyUsed(word string) bool {
 // reportMissing reports the words of a list that minato does not support. left says that it supports others.
 func (r *reader) reportMissing(name string, unknown []string, left bool) {
 	unknown = plural.Few(unknown, 3)
-	if !left {
+	if !left && !r.noFallback {
 		r.problem(name, "minato supports none of these, and uses its usual ones")
-	} else if len(unknown) > 0 {
+	} else if left && len(unknown) > 0 {
 		r.problem(name, "minato uses only a part of this list, without %.200s", strings.Join(unknown, ", "))
 	}
 }

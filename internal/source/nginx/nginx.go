@@ -90,6 +90,7 @@ type reader struct {
 	Settings
 	class         *Global // nil unless the class was taken over
 	configMap     string  // its name, if the annotations are the keys of a ConfigMap
+	noFallback    bool    // a list of which minato supports nothing is refused by the caller, which says so
 	namespace     string
 	annotations   map[string]string
 	authVariables map[string]string   // see readAuthVariables

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/typo"
 )
 
 // The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx, which lacks use-http3.
@@ -99,19 +100,24 @@ func (g *Global) whyIdle(key string, http3 bool) string {
 		return "use-proxy-protocol is on, and " + noProxyHeader
 	case key == "use-http3" && http3 && g.TLS.Versions == model.OnlyTLS12:
 		return "HTTP/3 needs TLSv1.3 in ssl-protocols"
+	case key == "enable-real-ip" && g.isOn(key) && !g.Edge.RealIP:
+		return "use-proxy-protocol is on, and names the client instead"
 	}
 	for _, s := range enablers {
 		on := strings.Fields(s.keys)
-		if strings.HasPrefix(key, s.prefix) && !slices.ContainsFunc(on, func(k string) bool { return g.data[k] != "" }) {
+		if strings.HasPrefix(key, s.prefix) && !slices.ContainsFunc(on, g.isOn) {
 			return "it needs " + strings.Join(on, " or ")
 		}
 	}
 	return ""
 }
 
+func (g *Global) isOn(key string) bool { return keyReader("", g.data).flag(key) }
+
 // readParameters runs the readers of all keys that parameters may have.
 func (g *Global) readParameters(title string) *reader {
 	keys := keyReader(title, g.data)
+	keys.noFallback = true
 	g.readEdge(keys)
 	g.readTLS(keys)
 	g.readConnections(keys)
@@ -166,17 +172,34 @@ func (g *Global) addParameters(m ParameterMap) {
 	}
 }
 
+func normalKey(key string) string { return strings.ReplaceAll(strings.ToLower(key), "_", "-") }
+
+// meantKey returns the key of parameters for which an unknown one may be a typing error; empty if there is none.
+func meantKey(key string) string {
+	if listed(parameterKeys, key) {
+		return ""
+	}
+	key = normalKey(key)
+	for known := range strings.FieldsSeq(parameterKeys) {
+		if key == known || !listed(parameterKeys, key) && typo.Similar(key, known) {
+			return known
+		}
+	}
+	return ""
+}
+
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
 func mayProtect(key, value string) bool {
-	key = strings.ReplaceAll(strings.ToLower(key), "_", "-")
+	key, meant := normalKey(key), meantKey(key)
 	if _, err := strconv.ParseBool(value); err != nil && value != "" {
 		value = "true"
 	}
 	switch {
 	case value == "", listed("ssl-redirect ssl-buffer-size", key), strings.HasPrefix(key, "ssl-session-"):
 		return false
-	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.HasSuffix(key, "-source-range"):
+	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.HasPrefix(meant, "ssl-"),
+		strings.HasPrefix(key, "block-"), strings.Contains(key, "-source-range"), listed(TrustKeys, meant):
 		return true
 	}
 	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0
@@ -190,6 +213,9 @@ func faultsOf(m ParameterMap, key string) model.Findings {
 	case strings.HasSuffix(key, "-types") && strings.Contains(m.Data[key], ","):
 		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s has no effect; put spaces between the "+
 			"types, and no commas", key, m.Name)}
+	case key == "hsts-max-age" && strings.Trim(m.Data[key], "0123456789") != "":
+		return model.Findings{model.ValueInvalid.Findingf("key %s of ConfigMap %s has no effect; write a whole number of "+
+			"seconds, in quotes", key, m.Name)}
 	case listed("ssl-protocols ssl-ciphers proxy-real-ip-cidr", key):
 		return nil
 	}
@@ -199,7 +225,9 @@ func faultsOf(m ParameterMap, key string) model.Findings {
 
 // whyUnused says why a key does not count; empty if it does.
 func (g *Global) whyUnused(m ParameterMap, key string) string {
-	if !listed(parameterKeys, key) {
+	if meant := meantKey(key); meant != "" {
+		return "parameters have no such key, but they have " + meant
+	} else if !listed(parameterKeys, key) {
 		return "parameters have no such key"
 	}
 	for _, b := range m.Barred {

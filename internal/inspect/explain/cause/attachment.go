@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/dns"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/text/typo"
 )
 
 // Conditions says why a route is not attached, and why a Gateway, a listener or a backend is invalid.
@@ -85,7 +85,7 @@ func (a Conditions) missingGateway(n model.ObjectName) []string {
 		case other.Name == n.Name:
 			return []string{fmt.Sprintf("Gateway %s is in namespace %s: add `namespace: %[2]s` to the parentRef", n.Name,
 				other.Namespace)}
-		case dns.Similar(other.Name, n.Name):
+		case typo.Similar(other.Name, n.Name):
 			return []string{fmt.Sprintf("did you mean Gateway %s?", other)}
 		}
 		names = append(names, other.String())

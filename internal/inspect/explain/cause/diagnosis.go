@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/dns"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/text/plural"
+	"minato/internal/text/typo"
 )
 
 // diagnosis finds out why a Service has no endpoint for a connection, and what to change.
@@ -159,7 +159,7 @@ func (d diagnosis) withoutSelector() {
 			label := labels[name]
 			exists := d.Snapshot.Service(model.ServiceName{Namespace: d.s.Name.Namespace, Name: label}) != nil
 			similar := strings.HasPrefix(name, d.s.Name.Name+"-") || name == d.s.Name.Name || label != "" &&
-				dns.Similar(label, d.s.Name.Name)
+				typo.Similar(label, d.s.Name.Name)
 			switch {
 			case exists || !similar || len(d.r.Advice) >= explain.MaxAdvice:
 			case label == "":
@@ -298,11 +298,11 @@ func instead(requirements []string, labels map[string]string) string {
 		}
 	}
 	k, v, _ := strings.Cut(missed, "=")
-	if have, ok := labels[k]; ok && (len(requirements) > 1 || dns.Similar(have, v)) {
+	if have, ok := labels[k]; ok && (len(requirements) > 1 || typo.Similar(have, v)) {
 		return k + "=" + have
 	}
 	for _, other := range slices.Sorted(maps.Keys(labels)) {
-		if labels[other] == v || dns.Similar(other, k) && dns.Similar(labels[other], v) {
+		if labels[other] == v || typo.Similar(other, k) && typo.Similar(labels[other], v) {
 			return other + "=" + labels[other]
 		}
 	}

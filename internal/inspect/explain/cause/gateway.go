@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"minato/internal/dns"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/text/typo"
 )
 
 // Gateways finds the Gateways that a destination may mean.
@@ -200,7 +200,7 @@ func (a Gateways) ByHost(to explain.Destination, least int) []*model.Gateway {
 func (a Gateways) Hostnames(host string) (all, hints []string) {
 	for r := range a.All.Routes.Values() {
 		for _, h := range r.Hostnames {
-			if all = append(all, h); dns.Similar(h, host) || h == "*."+host {
+			if all = append(all, h); typo.Similar(h, host) || h == "*."+host {
 				hints = append(hints, fmt.Sprintf("%s has the similar hostname %s", r.Ref, h))
 			}
 		}

@@ -10,11 +10,11 @@ import (
 	"strconv"
 	"strings"
 
-	"minato/internal/dns"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/route/table"
+	"minato/internal/text/typo"
 )
 
 // Ingresses says who serves an Ingress, and what it lacks. On other clusters, the controller is not minato.
@@ -101,9 +101,9 @@ func (in Ingresses) MissingBackend(name model.ServiceName, port model.Port) (adv
 	var longer, withPort []string
 	isMeant := func(p model.Port) bool { return p.Port == port.Port || port.Name != "" && p.Name == port.Name }
 	for s := range in.Snapshot.ServicesIn(name.Namespace) {
-		if dns.Similar(s.Name.Name, name.Name) {
+		if typo.Similar(s.Name.Name, name.Name) {
 			return []string{fmt.Sprintf("did you mean Service %s?", s.Name.Name)}
-		} else if dns.Extends(s.Name.Name, name.Name) || dns.Extends(name.Name, s.Name.Name) {
+		} else if typo.Extends(s.Name.Name, name.Name) || typo.Extends(name.Name, s.Name.Name) {
 			if longer = append(longer, s.Name.Name); slices.ContainsFunc(s.Ports, isMeant) {
 				withPort = append(withPort, s.Name.Name)
 			}
@@ -231,7 +231,7 @@ func (in Ingresses) Unrouted(plan *route.Plan, e route.Explanation, u *url.URL) 
 	used := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)
 	if used == nil {
 		for _, h := range plan.Hosts() {
-			if hosts = append(hosts, h.Name); dns.Similar(h.Name, name) {
+			if hosts = append(hosts, h.Name); typo.Similar(h.Name, name) {
 				return explain.Diagnosis{Cure: fmt.Sprintf("did you mean the host %s?", h.Name)}
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
+	"minato/internal/text/typo"
 )
 
 // lookup resolves the destination's name with the resolver settings of the origin.
@@ -275,7 +276,7 @@ func (l *lookup) noHost() {
 		all = append(all, plan.At(class).Hosts()...)
 	}
 	for _, h := range all {
-		if dns.Similar(h.Name, l.to.Name) {
+		if typo.Similar(h.Name, l.to.Name) {
 			l.r.Advise("did you mean %s://%s%s?", l.to.URL.Scheme, h.Name, l.to.URL.EscapedPath())
 		}
 		hosts = append(hosts, cmp.Or(h.Name, "(any)"))

@@ -8,6 +8,7 @@ import (
 	"minato/internal/dns"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
+	"minato/internal/text/typo"
 )
 
 // mistake finds out what a name without an address was meant for.
@@ -58,7 +59,7 @@ func (l mistake) blameName(namespace, meant string) {
 	var names, longer []string
 	for s := range l.Snapshot.ServicesIn(namespace) {
 		names = append(names, s.Name.Name)
-		if s.Name.Name != meant && dns.Extends(s.Name.Name, meant) {
+		if s.Name.Name != meant && typo.Extends(s.Name.Name, meant) {
 			longer = append(longer, s.Name.Name)
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/dns"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
+	"minato/internal/text/typo"
 )
 
 // explain ends a connection to an address and port at which no Service answers.
@@ -219,7 +219,7 @@ func (u unserved) adviseAddresses(a netip.AddrPort) {
 	for s := range u.Snapshot.Services() {
 		for _, f := range s.Frontends {
 			if f.Kind.External() && f.Addr.Port() == a.Port() && len(u.r.Advice) < explain.MaxAdvice &&
-				dns.Similar(f.Addr.Addr().String(), a.Addr().String()) {
+				typo.Similar(f.Addr.Addr().String(), a.Addr().String()) {
 				u.r.Advise("did you mean %s, which Service %s has?", f.Addr, s.Name)
 			}
 		}

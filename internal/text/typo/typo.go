@@ -1,4 +1,5 @@
-package dns
+// Package typo says which names somebody may have meant.
+package typo
 
 import (
 	"slices"

@@ -1,0 +1,28 @@
+package typo
+
+import "testing"
+
+func TestSimilar(t *testing.T) {
+	for _, c := range []struct {
+		a, b string
+		want bool
+	}{
+		{"web", "wbe", true}, {"web", "webs", true}, {"web", "eb", true}, {"web", "wep", true}, {"web", "db", false},
+		{"web", "web", false},
+		{"nginx", "nginks", true}, {"nginx", "ngixn", true}, {"front", "backend", false}, {"", "a", true},
+		{"a", "bcd", false},
+	} {
+		if Similar(c.a, c.b) != c.want || Similar(c.b, c.a) != c.want {
+			t.Errorf("%q and %q: want %t", c.a, c.b, c.want)
+		}
+	}
+}
+
+func TestANameExtendsThoseWhoseWordsItHas(t *testing.T) {
+	for short, want := range map[string]bool{"shop": true, "web": true, "shop-web": true, "shop-chart-web": true,
+		"sho": false, "shop-db": false, "": false} {
+		if Extends("shop-chart-web", short) != want {
+			t.Errorf("%q: want %t", short, want)
+		}
+	}
+}
