@@ -157,6 +157,12 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 			}
 			return c, err
 		}
+		if peer := c.about.Socket; c.about.Balanced {
+			c.about.Believes = func(now *model.Controller) bool {
+				b, expected := a.server.balancerAt(peer, now)
+				return expected && b.believed
+			}
+		}
 	}
 	c.about.PeerText = c.about.Peer.String()
 	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(settings.Head, cfg.Timeouts.Client))); err != nil {

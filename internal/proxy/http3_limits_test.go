@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
@@ -74,6 +76,49 @@ func TestUnfinishedHeadsOfHTTP3UseUpOnlyTheShareOfTheirClient(t *testing.T) {
 	eventually(t, "the share is free again", func() bool { return tryQUIC(t, s.secure, "a.test", nil) == "200 web" })
 }
 
+func answerEndlessly(w http.ResponseWriter, r *http.Request) {
+	w.(http.Flusher).Flush()
+	<-r.Context().Done()
+}
+
+func TestARunningRequestOfHTTP3LeavesTheShareOfHeadsFree(t *testing.T) {
+	budget := connlimit.For(1<<10, 16<<20, slog.New(slog.DiscardHandler)).Budget
+	s := startSite(t, func(c *Config) { c.Budget = budget })
+	s.apply(classSite(t, backend(t, answerEndlessly), withHTTP3))
+	res, err := overQUIC(mustDialQUIC(t, s.secure)).Get("https://a.test/")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	for i := 0; i < 1<<10 && !budget.Crowds("(HTTP/3)"); i++ { // until no more is free than the heads hold
+		budget.TakeMemory(connlimit.Holder{Namespace: fmt.Sprint(i)}, 16<<10)
+	}
+	if !budget.Crowds("empty") {
+		t.Error("the heads hold more than a namespace without requests")
+	}
+}
+
+func TestTheEndOfAResponseThatTheClientDoesNotTakeIsGivenUp(t *testing.T) {
+	s := startSite(t, func(c *Config) { c.Timeouts.Client, c.Timeouts.Idle = 2*time.Second, time.Second })
+	s.apply(classSite(t, saying(t, strings.Repeat("a", 3000)), withHTTP3))
+	awaitUDP(t, s.secure, true)
+	c, err := quic.DialAddr(t.Context(), s.secure,
+		&tls.Config{ServerName: "a.test", InsecureSkipVerify: true, NextProtos: []string{http3.NextProtoH3}},
+		&quic.Config{InitialStreamReceiveWindow: 100, KeepAlivePeriod: 100 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	stream, err := (&http3.Transport{}).NewClientConn(c).OpenRequestStream(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, _ := http.NewRequest(http.MethodGet, "https://a.test/", nil)
+	if err := errors.Join(stream.SendRequestHeader(r), stream.Close()); err != nil {
+		t.Fatal(err)
+	}
+	awaitFarewell(t, c) // a connection with a request is never idle
+}
+
 func TestTheTimeoutsOfParametersHoldForHTTP3(t *testing.T) {
 	s, target := startSite(t, nil), freeTarget(t)
 	s.open(target, withParameters(secureSite(t, target, saying(t, "web")),
@@ -98,10 +143,7 @@ func awaitFarewell(t *testing.T, c *quic.Conn) {
 
 func TestAnEndlessResponseDoesNotKeepHTTP3On(t *testing.T) {
 	s, target := startSite(t, nil), freeTarget(t)
-	gateway := secureSite(t, target, backend(t, func(w http.ResponseWriter, r *http.Request) {
-		w.(http.Flusher).Flush()
-		<-r.Context().Done()
-	}))
+	gateway := secureSite(t, target, backend(t, answerEndlessly))
 	s.open(target, withParameters(gateway, withHTTP3))
 	c := mustDialQUIC(t, s.secure)
 	client := overQUIC(c)

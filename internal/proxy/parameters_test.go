@@ -157,6 +157,20 @@ func TestAConnectionEndsThatTheNewParametersWouldRefuse(t *testing.T) {
 	begins(t, "after", observe(c), "421")
 }
 
+func TestAHeaderOfThePROXYProtocolCountsOnlyWhileItsSenderIsTrusted(t *testing.T) {
+	s, target := startSite(t, nil), freeTarget(t)
+	site := secureSite(t, target, describing(t))
+	const balanced = "use-proxy-protocol: 'true'" + ofLoopback
+	for later, want := range map[string]string{balanced + ", hsts: 'false'": "200 backend 192.0.2.3", "": "421",
+		"use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/8": "421"} {
+		s.open(target, withParameters(site, balanced))
+		c := dialTLS12(t, s.secure, "PROXY TCP4 192.0.2.3 192.0.2.9 1 443\r\n")
+		begins(t, "before", observe(c), "200 backend 192.0.2.3")
+		s.apply(withParameters(site, later))
+		begins(t, "with "+later, observe(c), want)
+	}
+}
+
 func TestTimeoutsOfParameters(t *testing.T) {
 	s := startSite(t, func(c *Config) { c.Timeouts = Timeouts{Client: time.Hour, Idle: time.Hour, Backend: time.Hour} })
 	target := freeTarget(t)

@@ -56,7 +56,8 @@ func (x *exchange) follow(found table.Result) (answered bool) {
 func findRoute(x *exchange) bool {
 	conn, plan := x.in.Conn, x.routes.Plan
 	port := PortOf(plan, x.gateway, conn.TLS)
-	if port == nil || conn.TLS && !admits(port.Listener(conn.ServerName), conn) {
+	if port == nil || conn.TLS && !admits(port.Listener(conn.ServerName), conn) ||
+		conn.Believes != nil && !conn.Believes(port.Controller) {
 		x.response.Last = true
 		return x.refuse(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
 	}

@@ -88,12 +88,14 @@ const (
 
 // Conn describes the connection of a client.
 type Conn struct {
-	Socket     netip.Addr // of the other end of the socket, which no header can change
-	Peer       netip.Addr // after the PROXY protocol
-	PeerText   string     // the same
-	PeerPort   uint16     // from which it has connected
-	LocalPort  uint16     // to which the peer has connected
-	Balanced   bool       // these are from a header of the PROXY protocol
+	Socket    netip.Addr // of the other end of the socket, which no header can change
+	Peer      netip.Addr // after the PROXY protocol
+	PeerText  string     // the same
+	PeerPort  uint16     // from which it has connected
+	LocalPort uint16     // to which the peer has connected
+	Balanced  bool       // these are from a header of the PROXY protocol
+	// Believes says whether other settings would believe that header too; nil without one.
+	Believes   func(*model.Controller) bool
 	TLS        bool
 	ServerName string   // that the client has asked for (SNI), in lower case
 	ClientCA   []byte   // the CA that has signed the client's certificate, as DER; nil unless that was verified

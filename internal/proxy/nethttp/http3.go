@@ -55,6 +55,7 @@ type quicConn struct {
 	abort   context.Context    // ends when the connection must be closed
 	leave   context.CancelFunc // makes it reject further requests, and end after the running ones
 	streams atomic.Int32
+	heads   sync.Map                  // the *connlimit.Claim of each quic.StreamID whose head is being read
 	ended   atomic.Pointer[time.Time] // the last stream
 }
 
@@ -134,7 +135,7 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	leaving, leave := context.WithCancel(stop)
 	defer leave()
 	c.leave = leave
-	// No route is known yet. All streams count as one site, so together they leave a quarter of the budget to TCP.
+	// No route is known yet. All heads count as one site, so together they leave a quarter of the budget to TCP.
 	holder := connlimit.Holder{Client: c.about.Socket, Namespace: "(HTTP/3)"}
 	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.Head,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
@@ -160,9 +161,10 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 				continue
 			}
 			c.streams.Add(1)
+			c.heads.Store(s.StreamID(), &claim)
 			running.Go(func() {
 				raw.HandleRequestStream(s)
-				claim.Release()
+				c.releaseHead(s.StreamID())
 				c.ended.Store(new(time.Now()))
 				c.streams.Add(-1)
 			})
@@ -174,6 +176,12 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	}
 	leave()
 	c.awaitQuiet()
+}
+
+func (c *quicConn) releaseHead(stream quic.StreamID) {
+	if claim, held := c.heads.LoadAndDelete(stream); held {
+		claim.(*connlimit.Claim).Release()
+	}
 }
 
 // reject tells the client that nothing was done for a request, so that it may send it again (RFC 9114, section 4.1.1).
@@ -238,11 +246,14 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 		delete(r.Header, "Expect")
 		w.WriteHeader(http.StatusContinue)
 	}
+	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
 	findBody(w, r, h.Silence)
+	c.releaseHead(stream) // the request now counts for its own site, so that a slow one cannot stop HTTP/3 for all
 	// Beside another stream, which may last for hours, it would have to reject all requests for as long.
 	if serve(h.Handler, w, r, h.Silence); w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
 		c.leave()
 	}
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(h.Silence)) // for the rest in quic-go's buffer
 }
 
 // findBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other
