@@ -248,7 +248,7 @@ func (f *families) ingress(t *testing.T) {
 	}
 	explained := f.w.Verb("explain", "http://shop.example.com/blog/", "--from", "lan")
 	wantText(t, explained.Output(), "delivered", "prefix /blog -> default/blog:8080")
-	certs := certificate(t, "shop.example.com")
+	certs := world.Certificate(t, "shop.example.com")
 	f.w.Kubectl(t, "create", "secret", "tls", "shop-tls", "--cert="+certs+"/tls.crt", "--key="+certs+"/tls.key")
 	t.Cleanup(func() { f.w.Kubectl(t, "delete", "secret", "shop-tls") })
 	for _, a := range at {

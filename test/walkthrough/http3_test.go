@@ -3,9 +3,7 @@
 package walkthrough
 
 import (
-	"crypto/sha256"
 	"crypto/tls"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -46,13 +44,6 @@ const http3Manifests = `---
  spec: {parentRefs: [{name: site}], rules: [{backendRefs: [{name: mock, port: 80}]}]}}
 `
 
-// protocolOf defines a function of the page that fetches a URL, and returns the protocol or the failure.
-const protocolOf = `window.protocolOf = async url => {
-	url += '?' + Math.random()
-	try { await (await fetch(url, {signal: AbortSignal.timeout(20000)})).text() } catch (e) { return 'failed: ' + e }
-	return performance.getEntriesByName(url)[0]?.nextHopProtocol ?? 'untimed'
-}; performance.setResourceTimingBufferSize(1e6)`
-
 func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}})
@@ -67,7 +58,7 @@ func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 	}
 	node, finish := get("node", "node1", "-o", "jsonpath={.status.addresses[0].address}"), make(chan struct{})
 	servePages(t, w, world.At(node, 8088), finish)
-	pin := applyHTTP3Site(t, w, node)
+	certificate := applyHTTP3Site(t, w, node)
 	gateway := get("gateway", "site", "-o", "jsonpath={.status.addresses[0].value}")
 	ingress := get("ingress", "site", "-o", "jsonpath={.status.loadBalancer.ingress[0].ip}")
 	handshakes := func() error {
@@ -84,30 +75,14 @@ func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 		t.Errorf("a client of the LAN that goes past the Service of the Gateway gets %v", refusal)
 	}
 
-	// Chromium takes a private CA for QUIC only from hosts where it is forced. With another port, Alt-Svc still decides.
-	b := w.Browse(t, "https://gateway.test/", "--enable-quic", "--no-proxy-server",
-		"--origin-to-force-quic-on=gateway.test:1,ingress.test:1",
-		"--ignore-certificate-errors-spki-list="+pin, "--host-resolver-rules=MAP gateway.test "+world.InURL(gateway)+
-			", MAP ingress.test "+world.InURL(ingress)+", MAP * ~NOTFOUND")
-	b.Until(t, `document.body?.innerText == 'page'`)
-	b.Eval(t, protocolOf)
-	b.Until(t, `protocolOf('https://gateway.test/').then(p => p == 'h3')`)
-	b.Until(t, `protocolOf('https://ingress.test/').then(p => p == 'h3')`)
+	b := world.BrowseOverHTTP3(t, w.Host, certificate, map[string]string{"gateway.test": gateway, "ingress.test": ingress})
 	b.Eval(t, `fetch('/slow').then(r => { window.slow = r.text().catch(e => 'failed: ' + e) })`)
-	b.Eval(t, `window.seen = {}; window.asking = Promise.all(['gateway', 'ingress'].map(async host => {
-		for (; !window.enough; await new Promise(done => setTimeout(done, 20))) {
-			const result = await protocolOf('https://' + host + '.test/')
-			seen[result] = (seen[result] ?? 0) + 1
-		}
-	})); 0`)
-	mustVerb(t, w, "up", "--detach", "--replace")
-	close(finish)
-	wantText(t, b.Eval(t, "slow"), "begun, ended")
-	world.Eventually(t, netTime, handshakes)
-	seen := b.Eval(t, "window.enough = true; asking.then(() => JSON.stringify(seen))")
-	if t.Log(seen); strings.Contains(seen, "failed") {
-		t.Error("requests have failed")
-	}
+	b.ExpectNoLoss(t, func() {
+		mustVerb(t, w, "up", "--detach", "--replace")
+		close(finish)
+		wantText(t, b.Eval(t, "slow"), "begun, ended")
+		world.Eventually(t, netTime, handshakes)
+	})
 
 	w.Kubectl(t, "patch", "configmap", "p", "-p", `{"data": {"use-http3": "false"}}`)
 	world.Eventually(t, netTime, func() error {
@@ -116,8 +91,8 @@ func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 		}
 		return nil
 	})
-	for _, host := range []string{"gateway", "ingress"} {
-		wantText(t, b.Eval(t, "protocolOf('https://"+host+".test/')"), "h2")
+	for _, host := range []string{"gateway.test", "ingress.test"} {
+		wantText(t, b.Protocol(t, host), "h2")
 	}
 }
 
@@ -146,19 +121,17 @@ func servePages(t *testing.T, w *world.World, addr string, finish <-chan struct{
 	t.Cleanup(func() { server.Close() })
 }
 
-// applyHTTP3Site creates the objects. It returns the hash of the certificate's key, which Chromium is told to trust.
-func applyHTTP3Site(t *testing.T, w *world.World, backend string) (pin string) {
-	dir := certificate(t, "gateway.test", "ingress.test")
+// applyHTTP3Site creates the objects. It returns the folder of the certificate.
+func applyHTTP3Site(t *testing.T, w *world.World, backend string) (dir string) {
+	dir = world.Certificate(t, "gateway.test", "ingress.test")
 	crt, key, file := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "site.yaml")
 	family := map[bool]string{false: "IPv4", true: "IPv6"}[world.OverIPv6()]
-	cert, err := tls.LoadX509KeyPair(crt, key)
-	if err = errors.Join(err, os.WriteFile(file, fmt.Appendf(nil, http3Manifests, family, backend), 0o644)); err != nil {
+	if err := os.WriteFile(file, fmt.Appendf(nil, http3Manifests, family, backend), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	w.Kubectl(t, "create", "secret", "tls", "site", "--cert", crt, "--key", key)
 	w.Kubectl(t, "apply", "-f", file)
-	hash := sha256.Sum256(cert.Leaf.RawSubjectPublicKeyInfo)
-	return base64.StdEncoding.EncodeToString(hash[:])
+	return dir
 }
 
 // handshakeQUIC connects from the LAN.

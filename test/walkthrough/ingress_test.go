@@ -3,15 +3,7 @@
 package walkthrough
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"fmt"
-	"math/big"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -20,36 +12,6 @@ import (
 
 	"minato/test/world"
 )
-
-// certificate writes a certificate for names, by itself, and its key, and returns the folder of tls.crt and tls.key.
-func certificate(t *testing.T, names ...string) string {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: names[0]}, DNSNames: names,
-		IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-	}
-	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	for file, block := range map[string]*pem.Block{"tls.crt": {Type: "CERTIFICATE", Bytes: cert},
-		"tls.key": {Type: "PRIVATE KEY", Bytes: secret}} {
-		if err := os.WriteFile(filepath.Join(dir, file), pem.EncodeToMemory(block), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return dir
-}
 
 // ingress is by the examples alone: the article points at the YAML of others.
 func (e ways) ingress(t *testing.T) {
@@ -63,7 +25,7 @@ func (e ways) ingress(t *testing.T) {
 		e.wantAnswer(t, at, "http://other.example.com/", "404 ")
 	}
 
-	tls := certificate(t, "shop.example.com")
+	tls := world.Certificate(t, "shop.example.com")
 	e.w.Kubectl(t, "create", "secret", "tls", "shop-tls", "--cert="+tls+"/tls.crt", "--key="+tls+"/tls.key")
 	t.Cleanup(func() { e.w.Kubectl(t, "delete", "secret", "shop-tls") })
 	e.applyExample(t, "ingress-tls.yaml")
@@ -72,7 +34,7 @@ func (e ways) ingress(t *testing.T) {
 	e.wantSite(t, at, "https://shop.example.com/blog/", "blog", blog, "--cacert", tls+"/tls.crt")
 	e.wantAnswer(t, at, "http://shop.example.com/cart/", "308 https://shop.example.com/cart/")
 
-	another := certificate(t, "shop.example.com")
+	another := world.Certificate(t, "shop.example.com")
 	e.w.Must(t, "sh", "-c", "kubectl create secret tls shop-tls --cert="+another+"/tls.crt --key="+another+
 		"/tls.key --dry-run=client -o yaml | kubectl apply -f -")
 	e.wantSite(t, at, "https://shop.example.com/", "shop", shop, "--cacert", another+"/tls.crt")

@@ -83,7 +83,7 @@ func echo(s *websocket.Conn) {
 // webSocket is by an own site: the article points at the YAML of others.
 func (e ways) webSocket(t *testing.T) {
 	e.w.Internet.Serve(t, "203.0.113.170:8000", http.HandlerFunc(chat))
-	dir := certificate(t, "chat.example.com")
+	dir := world.Certificate(t, "chat.example.com")
 	e.w.Kubectl(t, "create", "secret", "tls", "chat-tls", "--cert="+dir+"/tls.crt", "--key="+dir+"/tls.key")
 	file := filepath.Join(dir, "chat.yaml")
 	if err := os.WriteFile(file, []byte(chatObjects), 0o600); err != nil {
