@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
@@ -99,24 +100,32 @@ func TestARunningRequestOfHTTP3LeavesTheShareOfHeadsFree(t *testing.T) {
 }
 
 func TestTheEndOfAResponseThatTheClientDoesNotTakeIsGivenUp(t *testing.T) {
-	s := startSite(t, func(c *Config) { c.Timeouts.Client, c.Timeouts.Idle = 2*time.Second, time.Second })
+	s := startSite(t, func(c *Config) { c.Timeouts.Client, c.Timeouts.Idle = time.Second, time.Second })
 	s.apply(classSite(t, saying(t, strings.Repeat("a", 3000)), withHTTP3))
 	awaitUDP(t, s.secure, true)
-	c, err := quic.DialAddr(t.Context(), s.secure,
-		&tls.Config{ServerName: "a.test", InsecureSkipVerify: true, NextProtos: []string{http3.NextProtoH3}},
-		&quic.Config{InitialStreamReceiveWindow: 100, KeepAlivePeriod: 100 * time.Millisecond})
-	if err != nil {
-		t.Fatal(err)
+	var all []*quic.Conn
+	for range 25 { // the budget flushes a few of the responses itself
+		c, err := quic.DialAddr(t.Context(), s.secure,
+			&tls.Config{ServerName: "a.test", InsecureSkipVerify: true, NextProtos: []string{http3.NextProtoH3}},
+			&quic.Config{InitialStreamReceiveWindow: 100, KeepAlivePeriod: 100 * time.Millisecond})
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, c)
+		client := (&http3.Transport{}).NewClientConn(c)
+		for range 4 {
+			stream, err := client.OpenRequestStream(t.Context())
+			if err == nil {
+				err = stream.SendRequestHeader(httptest.NewRequest(http.MethodGet, "https://a.test/", nil))
+			}
+			if err != nil || stream.Close() != nil {
+				t.Fatal("send a request: ", err)
+			}
+		}
 	}
-	stream, err := (&http3.Transport{}).NewClientConn(c).OpenRequestStream(t.Context())
-	if err != nil {
-		t.Fatal(err)
+	for _, c := range all {
+		awaitFarewell(t, c) // a connection with a request is never idle
 	}
-	r, _ := http.NewRequest(http.MethodGet, "https://a.test/", nil)
-	if err := errors.Join(stream.SendRequestHeader(r), stream.Close()); err != nil {
-		t.Fatal(err)
-	}
-	awaitFarewell(t, c) // a connection with a request is never idle
 }
 
 func TestTheTimeoutsOfParametersHoldForHTTP3(t *testing.T) {

@@ -167,10 +167,10 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		time.Sleep(wire.Patience)
 	}
 	if r.Flush && sent > 0 && err == nil {
-		err = x.control.Flush() // without a limit, like those that it stands for
+		err = x.flushEnd()
 	}
 	if partial && err == nil { // the server must not wait for the rest of the body
-		err = errors.Join(x.control.Flush(), x.control.SetReadDeadline(wire.Past()))
+		err = errors.Join(x.flushEnd(), x.control.SetReadDeadline(wire.Past()))
 	}
 	x.complete = err == nil
 	return sent, err
@@ -231,6 +231,14 @@ func (x *exchange) mayStall() {
 		x.stall = &stall{limit: x.silence, writers: &x.client.writers,
 			reset: func() { _ = x.control.SetWriteDeadline(wire.Past()) }} // HTTP/2 supports it
 	}
+}
+
+// flushEnd sends the end of a response, with the limit that the server has if it does so by itself. net/http has none.
+func (x *exchange) flushEnd() error {
+	if x.request.Protocol == "HTTP/3.0" {
+		return x.flush()
+	}
+	return x.control.Flush()
 }
 
 func (x *exchange) flush() error {

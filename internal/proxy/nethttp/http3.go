@@ -253,7 +253,8 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 	if serve(h.Handler, w, r, h.Silence); w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
 		c.leave()
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(h.Silence)) // for the rest in quic-go's buffer
+	// The rest in quic-go's buffer gets the time of a write; see stall.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.writers.Load()) * h.Silence))
 }
 
 // findBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other
