@@ -190,11 +190,18 @@ func divide(list string, trim func(rune) bool) (all []string) {
 	return all
 }
 
+// protectingKeys are those that protect reads.
+const protectingKeys = "whitelist-source-range denylist-source-range block-cidrs block-user-agents block-referers " +
+	"global-auth-url enable-modsecurity http-snippet server-snippet location-snippet"
+
 // protect reads a key, and reports whether it may keep requests out.
 func (g *Global) protect(key, value string) bool {
 	var err error
 	closed := &g.Closed.All
 	ranges := strings.Join(elements(value), ",")
+	if !listed(protectingKeys, key) {
+		return false
+	}
 	switch key {
 	case "whitelist-source-range":
 		g.Allow, err = ParseRanges(ranges)
@@ -213,8 +220,6 @@ func (g *Global) protect(key, value string) bool {
 		g.Closed.ModSecurity = []string{key + " (minato has no ModSecurity)"}
 	case "http-snippet", "server-snippet", "location-snippet":
 		return !Harmless(value) // see readSnippets
-	default:
-		return false
 	}
 	if err != nil {
 		*closed = append(*closed, fmt.Sprintf("%s (%v)", key, err))

@@ -1,6 +1,7 @@
 package nginx
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -174,14 +175,13 @@ func (g *Global) addParameters(m ParameterMap) {
 
 func normalKey(key string) string { return strings.ReplaceAll(strings.ToLower(key), "_", "-") }
 
-// meantKey returns the key of parameters for which an unknown one may be a typing error; empty if there is none.
-func meantKey(key string) string {
-	if listed(parameterKeys, key) {
-		return ""
+// meantKey returns the one of some keys for which a key stands, perhaps with a typing error; empty if there is none.
+func meantKey(keys, key string) string {
+	if key = normalKey(key); listed(keys, key) {
+		return key
 	}
-	key = normalKey(key)
-	for known := range strings.FieldsSeq(parameterKeys) {
-		if key == known || !listed(parameterKeys, key) && typo.Similar(key, known) {
+	for known := range strings.FieldsSeq(keys) {
+		if typo.Similar(key, known) && !listed("use-http2 use-geoip", key) { // these are keys of ingress-nginx
 			return known
 		}
 	}
@@ -191,15 +191,18 @@ func meantKey(key string) string {
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
 func mayProtect(key, value string) bool {
-	key, meant := normalKey(key), meantKey(key)
+	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
+		return false
+	}
+	key = cmp.Or(meantKey(parameterKeys+" "+protectingKeys+" allowlist-source-range", key), normalKey(key))
 	if _, err := strconv.ParseBool(value); err != nil && value != "" {
 		value = "true"
 	}
 	switch {
 	case value == "", listed("ssl-redirect ssl-buffer-size", key), strings.HasPrefix(key, "ssl-session-"):
 		return false
-	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.HasPrefix(meant, "ssl-"),
-		strings.HasPrefix(key, "block-"), strings.Contains(key, "-source-range"), listed(TrustKeys, meant):
+	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.HasSuffix(key, "-source-range"),
+		listed(TrustKeys, key):
 		return true
 	}
 	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0
@@ -225,10 +228,10 @@ func faultsOf(m ParameterMap, key string) model.Findings {
 
 // whyUnused says why a key does not count; empty if it does.
 func (g *Global) whyUnused(m ParameterMap, key string) string {
-	if meant := meantKey(key); meant != "" {
-		return "parameters have no such key, but they have " + meant
-	} else if !listed(parameterKeys, key) {
+	if meant := meantKey(parameterKeys, key); meant == "" {
 		return "parameters have no such key"
+	} else if meant != key {
+		return "parameters have no such key, but they have " + meant
 	}
 	for _, b := range m.Barred {
 		if listed(b.Keys, key) {
