@@ -29,9 +29,13 @@ func suites(top string) ([]suite, error) {
 	guests, errGuests := functions(top, "Test", "test/vm")
 	stresses, errStresses := functions(top, "Test", "test/stress/instance")
 	fuzzers, errFuzzers := functions(top, "Fuzz", "...")
-	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { // these have targets of their own
-		return name == "TestConformance" || name == "TestGatewayConformance"
+	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { // the first two have targets of their own
+		return name == "TestConformance" || name == "TestGatewayConformance" || name == "TestTable"
 	})
+	settings, errSettings := find(top, `^\t\{name: "\K[^"]+`, "test/cluster/settings_test.go")
+	for _, name := range settings { // together, they take more than an hour
+		kubeadm = append(kubeadm, "TestTable/"+name)
+	}
 	return []suite{
 		{"everything that CI runs", targets("test")},
 		{"the articles with both IP families, and with IPv6 alone",
@@ -49,7 +53,7 @@ func suites(top string) ([]suite, error) {
 		{"random changes, kills and power cuts", append(targets("stress"), tests("stress-instance", stresses)...)},
 		{"the race detector for the cluster", targets("test-race")},
 		{"fuzzing", tests("fuzz", fuzzers)},
-	}, errors.Join(errKubeadm, errGuests, errStresses, errFuzzers)
+	}, errors.Join(errKubeadm, errSettings, errGuests, errStresses, errFuzzers)
 }
 
 func targets(names ...string) (all []part) {
@@ -95,12 +99,16 @@ func released(all []part) []part {
 
 // functions returns the names with a prefix, such as Test, of the functions in the test files of a folder. "..." stands
 // for all folders.
-func functions(top, prefix, folder string) (names []string, _ error) {
-	files := ":(glob)" + strings.Replace(folder, "...", "**", 1) + "/*_test.go"
-	out, err := exec.Command("git", "-C", top, "grep", "-hoP", `^func \K`+prefix+`\w+(?=\(\w+ \*testing\.[TF]\))`, "--",
-		files).Output()
+func functions(top, prefix, folder string) ([]string, error) {
+	return find(top, `^func \K`+prefix+`\w+(?=\(\w+ \*testing\.[TF]\))`,
+		strings.Replace(folder, "...", "**", 1)+"/*_test.go")
+}
+
+// find returns the names that a pattern of Perl matches in some files. It fails if there is none.
+func find(top, pattern, files string) (names []string, _ error) {
+	out, err := exec.Command("git", "-C", top, "grep", "-hoP", pattern, "--", ":(glob)"+files).Output()
 	if err != nil {
-		return nil, fmt.Errorf("find the functions %s* in %s: %w", prefix, folder, err)
+		return nil, fmt.Errorf("find %s in %s: %w", pattern, files, err)
 	}
 	names = strings.Fields(string(out))
 	slices.Sort(names)

@@ -18,6 +18,10 @@ import (
 func (c *Cluster) REST(t testing.TB) *rest.Config {
 	t.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig("admin"))
+	if err == nil { // client-go remembers the CA of a file, and the next cluster has another one at the same path
+		err = rest.LoadTLSFiles(config)
+		config.CAFile = ""
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
