@@ -58,7 +58,7 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 			trust + ", keep-alive: '300'", "keep-alive=300 proxy-real-ip-cidr=10.0.0.0/8 use-forwarded-headers=true", ""},
 		{"an unknown key is reported", class, "a", http, "use-gzpi: 'true', add-headers: b/secret", "",
 			"key use-gzpi of ConfigMap a/p has no effect, because parameters have no such key, but they have use-gzip"},
-		{"a key of ingress-nginx is no typing error", class, "a", http, "use-http2: 'true', x: y", "", "no such key; key x"},
+		{"a key of ingress-nginx is no typing error", class, "a", http, "use-http2: 'true', x: z", "", "no such key; key x"},
 		{"an age with a unit is not sent", class, "a", http, "hsts: 'true', hsts-max-age: 1h", "hsts=true", "has no effect"},
 		{"a key that is off enables nothing", class, "a", http, "enable-real-ip: 'false', proxy-real-ip-cidr: 10.0.0.0/8",
 			"enable-real-ip=false", "needs enable-real-ip or"},

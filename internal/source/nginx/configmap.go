@@ -190,8 +190,8 @@ func divide(list string, trim func(rune) bool) (all []string) {
 	return all
 }
 
-// protectingKeys are those that protect reads.
-const protectingKeys = "whitelist-source-range denylist-source-range block-cidrs block-user-agents block-referers " +
+// protectionKeys are those that protect reads.
+const protectionKeys = "whitelist-source-range denylist-source-range block-cidrs block-user-agents block-referers " +
 	"global-auth-url enable-modsecurity http-snippet server-snippet location-snippet"
 
 // protect reads a key, and reports whether it may keep requests out.
@@ -199,7 +199,7 @@ func (g *Global) protect(key, value string) bool {
 	var err error
 	closed := &g.Closed.All
 	ranges := strings.Join(elements(value), ",")
-	if !listed(protectingKeys, key) {
+	if !listed(protectionKeys, key) {
 		return false
 	}
 	switch key {

@@ -194,7 +194,7 @@ func mayProtect(key, value string) bool {
 	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
 		return false
 	}
-	key = cmp.Or(meantKey(parameterKeys+" "+protectingKeys+" allowlist-source-range", key), normalKey(key))
+	key = cmp.Or(meantKey(parameterKeys+" "+protectionKeys+" allowlist-source-range", key), normalKey(key))
 	if _, err := strconv.ParseBool(value); err != nil && value != "" {
 		value = "true"
 	}
