@@ -181,15 +181,35 @@ var cgroupRoots = []string{"/sys/fs/cgroup", "/sys/fs/cgroup/*"}
 // sweep removes the folders and cgroups of this process's cluster and of those whose process was killed.
 func sweep(t testing.TB) {
 	t.Helper()
-	for _, parent := range append([]string{os.TempDir()}, cgroupRoots...) {
-		found, _ := filepath.Glob(filepath.Join(parent, prefix+"*"))
-		for _, dir := range found {
-			pid, err := strconv.Atoi(strings.TrimPrefix(filepath.Base(dir), prefix))
-			if err != nil || pid != os.Getpid() && unix.Kill(pid, 0) == nil {
-				continue
-			}
-			if err := os.RemoveAll(dir); err != nil {
-				t.Error(err)
+	found, _ := filepath.Glob(filepath.Join(os.TempDir(), prefix+"*"))
+	for _, dir := range found {
+		pid, err := strconv.Atoi(strings.TrimPrefix(filepath.Base(dir), prefix))
+		if err != nil || pid != os.Getpid() && unix.Kill(pid, 0) == nil {
+			continue
+		}
+		removeCgroups(t, "/"+filepath.Base(dir), dir+"/*")
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// removeCgroups removes a cgroup, and those of the containers of the machines whose folders match a pattern. Some
+// kubelets ignore --cgroup-root, and containerd then chooses the place.
+func removeCgroups(t testing.TB, parent, machines string) {
+	t.Helper()
+	names := []string{parent}
+	containers, _ := filepath.Glob(machines + "/lib/containerd/io.containerd.grpc.v1.cri/*/*")
+	for _, dir := range containers {
+		names = append(names, "/k8s.io/"+filepath.Base(dir))
+	}
+	for _, root := range cgroupRoots {
+		for _, name := range names {
+			found, _ := filepath.Glob(root + name)
+			for _, dir := range found {
+				if err := os.RemoveAll(dir); err != nil {
+					t.Error(err)
+				}
 			}
 		}
 	}

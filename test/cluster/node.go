@@ -5,7 +5,6 @@ package cluster
 import (
 	_ "embed"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -94,14 +93,7 @@ func (c *Cluster) Reboot(t testing.TB, m *Machine) {
 		netnstest.Run(t, c.network.Host, "ip", "link", "delete", m.port(link))
 	}
 	m.halt()
-	for _, root := range cgroupRoots { // old cgroups would delay the next kubelet by minutes
-		old, _ := filepath.Glob(root + c.cgroup(m))
-		for _, dir := range old {
-			if err := os.RemoveAll(dir); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
+	removeCgroups(t, c.cgroup(m), filepath.Join(c.dir, m.Name)) // old ones would delay the next kubelet by minutes
 	m.boot(t)
 	c.plugIn(t, m)
 	c.startRuntime(t, m)
