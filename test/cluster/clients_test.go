@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"net"
 
 	"minato/test/load"
 )
@@ -113,5 +114,15 @@ func (c *Cluster) logUnanswered(t *testing.T) {
 	for _, n := range c.Nodes {
 		flows, err := n.Try("sh", "-c", "grep -E 'SYN_(SENT|RECV)' /proc/net/nf_conntrack | head -n 50")
 		t.Log("unanswered on ", n.Name, ":\n", flows, err)
+	}
+}
+
+// logOpenFlows shows how the nodes translate the connections to an address that have not ended cleanly.
+func (c *Cluster) logOpenFlows(t *testing.T, address string) {
+	host, port, _ := net.SplitHostPort(address)
+	for _, n := range c.Nodes {
+		flows, err := n.Try("sh", "-c", `grep "dst=$1 sport=[0-9]* dport=$2 " /proc/net/nf_conntrack |
+			grep -vE ' (TIME_WAIT|CLOSE) ' | head -n 50`, "sh", host, port)
+		t.Log("open on ", n.Name, ":\n", flows, err)
 	}
 }

@@ -231,7 +231,13 @@ func (c *Cluster) underLoad(t *testing.T, name string, pages []page, proxies []s
 	var loads []*load.Load
 	for _, p := range pages {
 		loads = append(loads, load.Repeat(ctx, rate/len(pages), clients, p.url+" at "+p.address,
-			func(int) (string, error) { return c.fetch(p) }))
+			func(int) (string, error) {
+				proxy, err := c.fetch(p)
+				if err != nil {
+					c.logOpenFlows(t, p.address)
+				}
+				return proxy, err
+			}))
 	}
 	change()
 	cancel()
