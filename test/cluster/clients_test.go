@@ -4,11 +4,11 @@ package cluster
 
 import (
 	"context"
+	"net"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"net"
 
 	"minato/test/load"
 )
