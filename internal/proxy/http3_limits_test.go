@@ -101,7 +101,14 @@ func TestARunningRequestOfHTTP3LeavesTheShareOfHeadsFree(t *testing.T) {
 
 func TestTheEndOfAResponseThatTheClientDoesNotTakeIsGivenUp(t *testing.T) {
 	s := startSite(t, func(c *Config) { c.Timeouts.Client, c.Timeouts.Idle = time.Second, time.Second })
-	s.apply(classSite(t, saying(t, strings.Repeat("a", 3000)), withHTTP3))
+	s.apply(classSite(t, backend(t, func(w http.ResponseWriter, r *http.Request) {
+		long := strings.Repeat("a", 3000)
+		if r.URL.Path == "/0" {
+			w.Header().Set("Link", long)
+			w.WriteHeader(http.StatusEarlyHints)
+		}
+		fmt.Fprint(w, long)
+	}), withHTTP3))
 	awaitUDP(t, s.secure, true)
 	var all []*quic.Conn
 	for range 25 { // the budget flushes a few of the responses itself
@@ -113,10 +120,10 @@ func TestTheEndOfAResponseThatTheClientDoesNotTakeIsGivenUp(t *testing.T) {
 		}
 		all = append(all, c)
 		client := (&http3.Transport{}).NewClientConn(c)
-		for range 4 {
+		for i := range 4 {
 			stream, err := client.OpenRequestStream(t.Context())
 			if err == nil {
-				err = stream.SendRequestHeader(httptest.NewRequest(http.MethodGet, "https://a.test/", nil))
+				err = stream.SendRequestHeader(httptest.NewRequest(http.MethodGet, fmt.Sprint("https://a.test/", i), nil))
 			}
 			if err != nil || stream.Close() != nil {
 				t.Fatal("send a request: ", err)

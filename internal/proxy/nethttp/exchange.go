@@ -122,7 +122,10 @@ func (x *exchange) Inform(status int, h message.Header) {
 	final := maps.Clone(header) // has "Connection: close" while the server stops
 	clear(header)
 	copyHeader(header, h)
+	x.mayStall() // in HTTP/3, flow control also holds back a head
+	x.stall.begin()
 	x.w.WriteHeader(status)
+	x.stall.end()
 	clear(header)
 	maps.Copy(header, final)
 }

@@ -14,7 +14,7 @@ import (
 func TestEarlyHintsLeaveTheHeaderOfTheResponseAsItWas(t *testing.T) {
 	w := httptest.NewRecorder()
 	w.Header().Set("Connection", "close")
-	x := &exchange{w: w, request: message.Request{Protocol: "HTTP/1.1"}}
+	x := &exchange{client: new(client), silence: time.Minute, w: w, request: message.Request{Protocol: "HTTP/1.1"}}
 	x.Inform(http.StatusEarlyHints, message.Header{{Name: "Link", Value: "</a>"}})
 	if hints := w.Result().Header; len(hints) != 1 || hints.Get("Link") != "</a>" {
 		t.Errorf("the hints have %v", hints)
