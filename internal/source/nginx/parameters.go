@@ -181,7 +181,8 @@ func meantKey(keys, key string) string {
 		return key
 	}
 	for known := range strings.FieldsSeq(keys) {
-		if typo.Similar(key, known) && !listed("use-http2 use-geoip", key) { // these are keys of ingress-nginx
+		if key == strings.ReplaceAll(known, "-", "") || // in camel case
+			typo.Similar(key, known) && !listed("use-http2 use-geoip", key) { // these are keys of ingress-nginx
 			return known
 		}
 	}
@@ -201,8 +202,8 @@ func mayProtect(key, value string) bool {
 	switch {
 	case value == "", listed("ssl-redirect ssl-buffer-size", key), strings.HasPrefix(key, "ssl-session-"):
 		return false
-	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.HasSuffix(key, "-source-range"),
-		listed(TrustKeys, key):
+	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.Contains(key, "-source-range"),
+		strings.HasPrefix(key, "block-"), listed(TrustKeys, key):
 		return true
 	}
 	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0
