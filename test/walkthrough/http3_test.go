@@ -76,6 +76,7 @@ func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 	}
 
 	b := world.BrowseOverHTTP3(t, w.Host, certificate, map[string]string{"gateway.test": gateway, "ingress.test": ingress})
+	b.Until(t, `document.body?.innerText == 'page'`)
 	b.Eval(t, `fetch('/slow').then(r => { window.slow = r.text().catch(e => 'failed: ' + e) })`)
 	b.ExpectNoLoss(t, func() {
 		mustVerb(t, w, "up", "--detach", "--replace")
