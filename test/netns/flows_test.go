@@ -387,3 +387,56 @@ func TestAConnectionThatBeganBeforeTheRulesGetsThrough(t *testing.T) {
 		t.Errorf("with rules, the connection has failed: %v", err)
 	}
 }
+
+// A client that closes TLS sends a last record and often a reset. If a record of the server crosses them, the number of
+// the reset is not the expected one, and conntrack keeps the flow as established.
+func TestAPortWhoseResetConntrackIgnoredWorksAfterARollout(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.serve(3)
+	l, err := w.pod(2).Listen(t.Context(), "tcp", "10.244.1.2:8080")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- w.dp.Run(ctx) }()
+	defer func() { cancel(); <-ended }()
+	w.apply(w.service("web", 1, nil, "10.244.1.2"))
+	dial := func() (c net.Conn) {
+		t.Helper()
+		if err := w.pod(9).Do(func() (err error) {
+			dialer := net.Dialer{Timeout: time.Minute, LocalAddr: &net.TCPAddr{Port: 4711}}
+			c, err = dialer.Dial("tcp", "10.96.0.1:80")
+			return err
+		}); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	client := dial().(*net.TCPConn)
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.run(w.pod(2), "iptables -A INPUT -p tcp -j DROP") // so that neither end acknowledges the last record of the other
+	w.run(w.pod(9), "iptables -A INPUT -p tcp -j DROP")
+	_, errClient := client.Write([]byte("bye"))
+	_, errServer := server.Write([]byte("bye"))
+	if err := errors.Join(errClient, errServer, client.SetLinger(0), client.Close()); err != nil {
+		t.Fatal(err)
+	}
+	w.run(w.pod(2), "ip link set eth0 down")
+	server.Close()
+	w.run(w.pod(9), "iptables -F INPUT")
+
+	w.apply(w.service("web", 1, func(s *model.Service) {
+		b := &s.Slices[0].Backends[0]
+		b.Ready, b.Terminating = false, true
+	}, "10.244.1.2", "10.244.1.3"))
+	time.Sleep(2 * time.Second) // the pod drains
+	w.apply(w.service("web", 1, nil, "10.244.1.3"))
+	dial()
+}

@@ -149,8 +149,11 @@ func decodeFlow(f Family, b []byte) Flow {
 	return flow
 }
 
-// SYNSent is the state of a TCP flow that has not been answered yet.
-const SYNSent = "syn sent"
+// Two states of TCP flows.
+const (
+	SYNSent     = "syn sent" // not answered yet
+	Established = "established"
+)
 
 // The states of flows of protocols without states.
 const (
@@ -160,7 +163,7 @@ const (
 
 // The states of enum tcp_conntrack and enum sctp_conntrack.
 var (
-	tcpStates = []string{"none", SYNSent, "syn received", "established", "fin wait", "close wait", "last ack",
+	tcpStates = []string{"none", SYNSent, "syn received", Established, "fin wait", "close wait", "last ack",
 		"time wait", "close", SYNSent}
 	sctpStates = []string{"none", "closed", "cookie wait", "cookie echoed", "established", "shutdown sent",
 		"shutdown received", "shutdown ack sent", "heartbeat sent"}

@@ -116,6 +116,39 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 	}
 }
 
+func TestOnlyFlowsThatAreOverEndWithATerminatingEndpoint(t *testing.T) {
+	flow := func(to, state string, left time.Duration) nfnl.Flow {
+		return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Dst: netip.MustParseAddrPort("10.96.0.1:80"),
+			ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state, Left: left}
+	}
+	over := flow("10.244.2.3", nfnl.Established, 4*time.Minute)
+	kept := []nfnl.Flow{ // the pod may still run, if only its labels have changed
+		flow("10.244.2.3", nfnl.Established, 23*time.Hour),    // idle
+		flow("10.244.2.3", nfnl.Established, 299*time.Second), // data is on its way
+		flow("10.244.2.3", "fin wait", time.Minute),           // one end still sends
+		flow("10.244.1.4", nfnl.Established, 4*time.Minute)}
+	for name, c := range map[string]struct {
+		before *model.Service
+		want   []nfnl.Flow
+	}{
+		"terminating": {terminating(web("a", 1, "10.244.2.3", "10.244.1.4")), kept},
+		"ready":       {web("a", 1, "10.244.2.3", "10.244.1.4"), append(slices.Clone(kept), over)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ct := &flows{flows: append(slices.Clone(kept), over)}
+			synctest.Test(t, func(t *testing.T) {
+				both := snapshot(c.before)
+				apply(t, startWith(t, ct, both), edited(both, web("a", 1, "10.244.1.4")).On(theNode))
+				time.Sleep(time.Second)
+				synctest.Wait()
+				if !slices.Equal(ct.flows, c.want) || ct.lists != 1 {
+					t.Errorf("left are %v, want %v; listed %d times", ct.flows, c.want, ct.lists)
+				}
+			})
+		})
+	}
+}
+
 // TestFlowsToAnEndpointThatIsBackStay removes an endpoint and adds it again while changes are still being collected.
 func TestFlowsToAnEndpointThatIsBackStay(t *testing.T) {
 	waits := nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Src: netip.MustParseAddrPort("10.244.1.9:1"),
@@ -146,21 +179,23 @@ func TestFlowsToAnEndpointThatIsBackStay(t *testing.T) {
 
 // TestFlowsOfTCPAreListedOnceASecondAtMost removes endpoints all the time, as a rollout does.
 func TestFlowsOfTCPAreListedOnceASecondAtMost(t *testing.T) {
-	ct := &flows{}
-	both := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
-	one := edited(both, web("a", 1, "10.244.1.4")).On(theNode)
-	synctest.Test(t, func(t *testing.T) {
-		a := startWith(t, ct, both)
-		for range 500 { // 10 s
-			apply(t, a, both)
-			apply(t, a, one)
-			time.Sleep(20 * time.Millisecond)
-		}
-		synctest.Wait()
-		if ct.lists < 9 || ct.lists > 11 {
-			t.Errorf("listed %d times in 10 s", ct.lists)
-		}
-	})
+	for _, before := range []*model.Service{web("a", 1, "10.244.2.3", "10.244.1.4"),
+		terminating(web("a", 1, "10.244.2.3", "10.244.1.4"))} {
+		ct, both := &flows{}, snapshot(before)
+		one := edited(both, web("a", 1, "10.244.1.4")).On(theNode)
+		synctest.Test(t, func(t *testing.T) {
+			a := startWith(t, ct, both)
+			for range 500 { // 10 s
+				apply(t, a, both)
+				apply(t, a, one)
+				time.Sleep(20 * time.Millisecond)
+			}
+			synctest.Wait()
+			if ct.lists < 9 || ct.lists > 11 {
+				t.Errorf("listed %d times in 10 s", ct.lists)
+			}
+		})
+	}
 }
 
 func TestConnectionsFromBeforeTheRulesAreForgotten(t *testing.T) {
