@@ -151,17 +151,16 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	}
 	c.engines = a.enginesFor(settings)
 	if b, expected := a.server.balancerAt(c.about.Peer, class); expected {
+		peer := c.about.Socket
+		b.believedBy = func(now *model.Controller) bool {
+			b, expected := a.server.balancerAt(peer, now)
+			return expected && b.believed
+		}
 		if c.Conn, err = b.read(c.Conn, c.about); err != nil {
 			if !secure && errors.Is(err, errProxyHeader) {
 				_, _ = io.WriteString(socket, "HTTP/1.0 400 Bad Request\r\n\r\nThis port expects the PROXY protocol.\n")
 			}
 			return c, err
-		}
-		if peer := c.about.Socket; c.about.Balanced {
-			c.about.Believes = func(now *model.Controller) bool {
-				b, expected := a.server.balancerAt(peer, now)
-				return expected && b.believed
-			}
 		}
 	}
 	c.about.PeerText = c.about.Peer.String()

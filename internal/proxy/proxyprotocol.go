@@ -23,9 +23,10 @@ const proxyHeaderTime = 5 * time.Second
 // balancer is a peer whose connections begin with a header of the PROXY protocol (haproxy.org, doc/proxy-protocol.txt),
 // version 1 or 2, in which it names its client.
 type balancer struct {
-	limit    time.Duration // for the header
-	believed bool
-	optional bool // the header may be missing
+	limit      time.Duration // for the header
+	believed   bool
+	optional   bool                         // the header may be missing
+	believedBy func(*model.Controller) bool // see message.Conn.Believes
 }
 
 // balancerAt says whether a peer must send a header at the port of a class, which may be nil. The peer's address or the
@@ -57,7 +58,7 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 		var from, to netip.AddrPort
 		if from, to, err = readProxyHeader(r); from.IsValid() && b.believed {
 			about.Peer, about.PeerPort, about.LocalPort = from.Addr().Unmap(), from.Port(), to.Port()
-			about.Balanced = true
+			about.Believes = b.believedBy
 		}
 	}
 	buffered, _ := r.Peek(r.Buffered())

@@ -32,7 +32,7 @@ func (x *exchange) enterClass(c *model.Controller) {
 
 // believeAsNginx takes scheme, host and port from any peer, and not only from the trusted ones.
 func (x *exchange) believeAsNginx(c *model.Controller) {
-	if conn := x.in.Conn; c.Edge.ProxyProtocol && conn.Balanced {
+	if conn := x.in.Conn; c.Edge.ProxyProtocol && conn.Believes != nil {
 		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
 		x.port, x.secure = strconv.Itoa(int(conn.LocalPort)), conn.TLS
 	}

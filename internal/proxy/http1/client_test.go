@@ -107,7 +107,7 @@ func TestMalformedResponsesAreRefused(t *testing.T) {
 		"a space after a length": "HTTP/1.1 200 OK\r\nContent-Length : 1\r\n\r\nx",
 		"an unknown encoding":    "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n",
 		"a carriage return":      "HTTP/1.1 200 OK\r\nA: 1\rB: 2\r\n\r\n",
-		"hints without end":      strings.Repeat("HTTP/1.1 103 Early Hints\r\n\r\n", maxInterim) + hello,
+		"hints without end":      strings.Repeat("HTTP/1.1 103 Early Hints\r\n\r\n", message.MaxInterim+1) + hello,
 	} {
 		d := answering(t, answer)
 		if res, err := ask(t, d, "GET"); err == nil || d.idle.kept() > 0 {

@@ -10,12 +10,9 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// maxInterim is how many responses with a status 1xx may come before the final one.
-const maxInterim = 16
-
 // receive reads the head of the response, and opens its body.
 func (x *call) receive(req *message.Request, res *message.Response) error {
-	for range maxInterim {
+	for range message.MaxInterim + 1 {
 		protocol, err := x.readHead(res)
 		if err != nil {
 			return x.upload.explain(err)
@@ -34,7 +31,7 @@ func (x *call) receive(req *message.Request, res *message.Response) error {
 			req.Informer.Inform(res.Status, res.Header)
 		}
 	}
-	return errMalformed
+	return message.ErrInterim
 }
 
 func (x *call) readHead(res *message.Response) (protocol string, err error) {

@@ -70,6 +70,12 @@ var ErrFraming = errors.New("ambiguous message framing")
 // ErrSwitch says that a backend has answered with status 101, and the client has not asked for that protocol.
 var ErrSwitch = errors.New("the backend has switched to another protocol than was asked for")
 
+// MaxInterim is how many responses with a status 1xx may come before the final one.
+const MaxInterim = 15
+
+// ErrInterim says that a backend has sent more.
+var ErrInterim = errors.New("the backend has sent too many responses with a status 1xx")
+
 // AcceptSwitch sets Upgrade in a response with status 101, and reports whether the request has asked for that protocol.
 func (r *Response) AcceptSwitch(req *Request) bool {
 	r.Upgrade = r.Header.Upgrade()
@@ -91,10 +97,9 @@ type Conn struct {
 	Socket    netip.Addr // of the other end of the socket, which no header can change
 	Peer      netip.Addr // after the PROXY protocol
 	PeerText  string     // the same
-	PeerPort  uint16     // from which it has connected
-	LocalPort uint16     // to which the peer has connected
-	Balanced  bool       // these are from a header of the PROXY protocol
-	// Believes says whether other settings would believe that header too; nil without one.
+	PeerPort  uint16     // the peer's source port
+	LocalPort uint16     // the port to which the peer has connected
+	// Believes is nil unless these come from a PROXY header. It says whether other settings would believe it too.
 	Believes   func(*model.Controller) bool
 	TLS        bool
 	ServerName string   // that the client has asked for (SNI), in lower case

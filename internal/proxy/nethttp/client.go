@@ -94,6 +94,8 @@ type call struct {
 
 	mu       sync.Mutex
 	informer message.Informer // nil once the response has come
+	interim  int              // how many responses with a status 1xx have come
+	informed chan struct{}    // closed when the client has taken them; nil if there were none
 	conn     net.Conn
 	paused   *wire.Backend // whose silence does not count, because it waits for the body
 	reading  bool          // the body has been touched
@@ -156,24 +158,41 @@ func (c *call) resume() {
 	}
 }
 
+// inform does not wait for the client, because in HTTP/2 its goroutine reads the responses of other clients too.
 func (c *call) inform(status int, h textproto.MIMEHeader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.informer != nil && status != http.StatusContinue { // the client's engine sends its own 100
-		fields := appendHeader(nil, http.Header(h))
-		fields.DelHopByHop()
-		c.informer.Inform(status, fields)
+	if c.interim++; c.interim > message.MaxInterim {
+		return message.ErrInterim
 	}
+	if c.informer == nil || status == http.StatusContinue { // the client's engine sends its own 100
+		return nil
+	}
+	fields := appendHeader(nil, http.Header(h))
+	fields.DelHopByHop()
+	informer, previous, done := c.informer, c.informed, make(chan struct{})
+	c.informed = done
+	go func() {
+		defer close(done)
+		if previous != nil {
+			<-previous
+		}
+		informer.Inform(status, fields)
+	}()
 	return nil
 }
 
 // answered ends the wait for the response, and returns the connection that was used.
 func (c *call) answered() net.Conn {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.resume()
 	c.informer, c.done = nil, true
-	return c.conn
+	conn, informed := c.conn, c.informed
+	c.mu.Unlock()
+	if informed != nil {
+		<-informed
+	}
+	return conn
 }
 
 func (c *call) Read(p []byte) (int, error) {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -132,6 +133,9 @@ func (x *exchange) Inform(status int, h message.Header) {
 
 // Respond is for message.Responder.
 func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
+	if x.stall.hasReset() { // in HTTP/3, the response would follow a part of an interim one
+		return 0, os.ErrDeadlineExceeded
+	}
 	if r.Tunnel != nil {
 		err = x.switchProtocols(r)
 		x.complete = err == nil

@@ -34,3 +34,21 @@ func TestAnErrorDuringAnUploadIsSentWellBeforeItsStreamIsReset(t *testing.T) {
 		t.Errorf("it returns after %s with %v; flushed: %t", took, err, w.Flushed)
 	}
 }
+
+// fullStream is a stream whose client takes nothing, so that a write lasts until its deadline.
+type fullStream struct {
+	http.ResponseWriter
+	expired chan struct{}
+}
+
+func (s fullStream) WriteHeader(int)                  { <-s.expired }
+func (s fullStream) SetWriteDeadline(time.Time) error { close(s.expired); return nil }
+
+func TestNoResponseFollowsEarlyHintsThatWereCut(t *testing.T) {
+	w := fullStream{httptest.NewRecorder(), make(chan struct{})}
+	x := &exchange{client: new(client), silence: time.Millisecond, w: w, control: *http.NewResponseController(w)}
+	x.Inform(http.StatusEarlyHints, nil)
+	if _, err := x.Respond(&message.Response{Status: http.StatusNoContent}); err == nil || x.complete {
+		t.Errorf("the response counts as sent: %v", err)
+	}
+}

@@ -245,9 +245,7 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 	control := http.NewResponseController(w)
 	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // net/http does this for HTTP/2
 		delete(r.Header, "Expect")
-		_ = control.SetWriteDeadline(time.Now().Add(h.Silence))
-		w.WriteHeader(http.StatusContinue)
-		_ = control.SetWriteDeadline(time.Time{})
+		w.WriteHeader(http.StatusContinue) // quic-go buffers so few bytes, whatever the window of the client
 	}
 	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
 	findBody(w, r, h.Silence)

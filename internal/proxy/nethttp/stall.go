@@ -7,7 +7,7 @@ import (
 )
 
 // stall resets a stream of HTTP/2 if a write waits too long for flow control. The connection does not notice this wait,
-// and a deadline for each write would cost a message to the connection's goroutine. begin and end may be called on nil.
+// and a deadline for each write would cost a message to the connection's goroutine. Its methods may be called on nil.
 type stall struct {
 	limit   time.Duration
 	writers *atomic.Int32 // the streams of the connection that are in a write
@@ -17,6 +17,7 @@ type stall struct {
 	timer    *time.Timer
 	writing  bool
 	extended bool // the write has got more time
+	expired  bool
 }
 
 // begin is called before a write.
@@ -46,6 +47,9 @@ func (s *stall) end() {
 	s.timer.Stop()
 }
 
+// hasReset reports whether a write has taken too long. It must be called between writes.
+func (s *stall) hasReset() bool { return s != nil && s.expired }
+
 func (s *stall) expire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,6 +59,7 @@ func (s *stall) expire() {
 		s.extended = true
 		s.timer.Reset(time.Duration(others) * s.limit)
 	default:
+		s.expired = true
 		s.reset()
 	}
 }
