@@ -109,6 +109,8 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		"SSL_Protocols: TLSv1.3", "allowlist-source-range: 10.0.0.0/8", `block-user-agents: '~^\pL{990}$'`,
 		trust + ", forwarded-for-header: 'X-Real-IP:'", "enable-real-ip: sure", "}, binaryData: {hsts: //50AA==",
 		trust + ", forwarded-for-headr: X-Real-IP", "sl-protocols: TLSv1.3", "block-cidr: 10.0.0.0/8",
+		"whitelistSourceRanges: 10.0.0.0/8", "blockIps: 10.0.0.0/8", "sslEcdhCurve: X25519", "main-snippet: 'user a;'",
+		"useForwardedHeader: 'true'", "enableModSecurity: 'true'", "annotation-value-word-blocklist: lua",
 		"blacklist-source-ranges: 10.0.0.0/8", "block-ips: 10.0.0.0/8", "proxyRealIpCidr: 10.0.0.0/8",
 		"whitelist-source-ranges: 10.0.0.0/8", "whitelistSourceRange: 10.0.0.0/8", "global-auth-ur: 'http://a'",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {

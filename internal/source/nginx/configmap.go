@@ -196,12 +196,11 @@ const protectionKeys = "whitelist-source-range denylist-source-range block-cidrs
 
 // protect reads a key, and reports whether it may keep requests out.
 func (g *Global) protect(key, value string) bool {
-	var err error
-	closed := &g.Closed.All
-	ranges := strings.Join(elements(value), ",")
 	if !listed(protectionKeys, key) {
 		return false
 	}
+	var err error
+	closed, ranges := &g.Closed.All, strings.Join(elements(value), ",")
 	switch key {
 	case "whitelist-source-range":
 		g.Allow, err = ParseRanges(ranges)

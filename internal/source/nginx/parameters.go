@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -173,7 +174,11 @@ func (g *Global) addParameters(m ParameterMap) {
 	}
 }
 
-func normalKey(key string) string { return strings.ReplaceAll(strings.ToLower(key), "_", "-") }
+var camelCase = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+
+func normalKey(key string) string {
+	return strings.ReplaceAll(strings.ToLower(camelCase.ReplaceAllString(key, "$1-$2")), "_", "-")
+}
 
 // meantKey returns the one of some keys for which a key stands, perhaps with a typing error; empty if there is none.
 func meantKey(keys, key string) string {
@@ -181,7 +186,7 @@ func meantKey(keys, key string) string {
 		return key
 	}
 	for known := range strings.FieldsSeq(keys) {
-		if key == strings.ReplaceAll(known, "-", "") || // in camel case
+		if key == strings.ReplaceAll(known, "-", "") || // without separators
 			typo.Similar(key, known) && !listed("use-http2 use-geoip", key) { // these are keys of ingress-nginx
 			return known
 		}
@@ -203,7 +208,8 @@ func mayProtect(key, value string) bool {
 	case value == "", listed("ssl-redirect ssl-buffer-size", key), strings.HasPrefix(key, "ssl-session-"):
 		return false
 	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.Contains(key, "-source-range"),
-		strings.HasPrefix(key, "block-"), listed(TrustKeys, key):
+		strings.HasPrefix(key, "block-"), listed(TrustKeys, key),
+		listed("main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist", key):
 		return true
 	}
 	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0
