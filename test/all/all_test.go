@@ -75,6 +75,10 @@ func TestTheReleaseIsMadeOnceAndOfThePresentVersion(t *testing.T) {
 		"passed; 3 tests skipped | v1")
 }
 
+func TestAReportNamesTheVersionOfTheResult(t *testing.T) {
+	newTrial(t).expect(t, suite{"s", reporting(targets("a"))}, "nothing", "a VERSION=v1", "passed; 1 test skipped | v1")
+}
+
 func TestAPartThatIsDisturbedKeepsItsLastResult(t *testing.T) {
 	tr := newTrial(t)
 	tr.known["a"] = result{Version: "v0"}

@@ -57,6 +57,9 @@ func (r runner) run(ctx context.Context, all []part) error {
 	released := false
 	for i, p := range open {
 		fmt.Fprintf(r.out, "== %s (%d of %d; the output is in %s)\n", p.name, i+1, len(open), r.log(p))
+		if p.report {
+			p.args = append(slices.Clone(p.args), "VERSION="+version)
+		}
 		calls := [][]string{p.args}
 		if p.release && !released { // bin/release may be of another version
 			calls = [][]string{{"release", "VERSION=" + version}, p.args}

@@ -21,6 +21,7 @@ type part struct {
 	name    string
 	args    []string
 	release bool // it tests the files of `make release`
+	report  bool // it writes the version into a report; git would call it dirty because of earlier results
 }
 
 // suites returns the suites of a checkout. It reads the names of tests from their files, so that none is forgotten.
@@ -43,7 +44,7 @@ func suites(top string) ([]suite, error) {
 		{"kube-proxy's tests, CoreDNS's answers and h2spec", targets("oracle", "oracle-dns", "oracle-http2")},
 		{"clusters of kubeadm", tests("test-cluster", kubeadm)},
 		{"Kubernetes' conformance specs", each("conformance", "TARGET", "up", "agent")},
-		{"the Gateway API's conformance suite", each("conformance-gateway", "TARGET", "up", "agent")},
+		{"the Gateway API's conformance suite", reporting(each("conformance-gateway", "TARGET", "up", "agent"))},
 		{"upgrades from the releases, and back", each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2")},
 		{"the package, a clone and krew", released(targets("test-packages"))},
 		{"Debian systems, Docker and Podman in QEMU",
@@ -93,6 +94,13 @@ func tests(target string, names []string, long ...string) (all []part) {
 func released(all []part) []part {
 	for i := range all {
 		all[i].args, all[i].release = append(all[i].args, "RELEASE=bin/release"), true
+	}
+	return all
+}
+
+func reporting(all []part) []part {
+	for i := range all {
+		all[i].report = true
 	}
 	return all
 }
