@@ -47,6 +47,10 @@ func TestLinux510(t *testing.T) {
 func TestLinux61(t *testing.T) {
 	suites := append([]guest.Suite{{Package: "minato/test/netns"},
 		{Package: "minato/internal/dataplane/policy/kernel"},
+		{Package: "minato/internal/proxy/wire", Tests: []string{"TestALargeResponseIsAcknowledgedWithoutDelay"}},
+		{Package: "minato/internal/proxy", Tests: []string{"TestHTTP3PassesTheSameFilters",
+			"TestHTTP3ReachesOnlyTheRoutesOfItsGateway", "TestSourceRangesHoldForHTTP3AndForAClientThatMoves",
+			"TestAStoppingProxyFinishesItsRequestsOverHTTP3", "TestATakenUDPPortIsReportedAndNotOffered"}},
 		{Package: "minato/internal/loadbalancer/announce/relay"}}, withoutServices...)
 	bootWithSuites(t, guest.Linux61, suites).Test(t, suites...)
 }
