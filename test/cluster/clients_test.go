@@ -5,6 +5,7 @@ package cluster
 import (
 	"context"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -88,7 +89,7 @@ func (c *Cluster) expectNoLoss(t *testing.T, ways []way, change func()) {
 		if failed := l.Failed(); len(failed) > 0 {
 			t.Errorf("%d new connections from %s to %s failed, such as: %v", len(failed), ways[i].from.NS, l.Address,
 				failed[0])
-			c.logUnanswered(t)
+			c.logFlows(t, ways[i].address)
 		}
 		if len(l.Answered()) == 0 {
 			t.Errorf("no new connection to %s was answered", l.Address)
@@ -108,21 +109,15 @@ func (w way) expect(t *testing.T, pod string) {
 	}
 }
 
-// logUnanswered shows how the nodes have translated connections that got no answer. They remember it for two minutes.
-func (c *Cluster) logUnanswered(t *testing.T) {
-	t.Helper()
-	for _, n := range c.Nodes {
-		flows, err := n.Try("sh", "-c", "grep -E 'SYN_(SENT|RECV)' /proc/net/nf_conntrack | head -n 50")
-		t.Log("unanswered on ", n.Name, ":\n", flows, err)
-	}
-}
-
-// logOpenFlows shows how the nodes translate the connections to an address that have not ended cleanly.
-func (c *Cluster) logOpenFlows(t *testing.T, address string) {
+// logFlows shows how the nodes translate the connections to an address that are open, or have not ended cleanly.
+func (c *Cluster) logFlows(t *testing.T, address string) {
 	host, port, _ := net.SplitHostPort(address)
+	if ip, err := netip.ParseAddr(host); err == nil {
+		host = ip.StringExpanded() // as the kernel writes it
+	}
 	for _, n := range c.Nodes {
 		flows, err := n.Try("sh", "-c", `grep "dst=$1 sport=[0-9]* dport=$2 " /proc/net/nf_conntrack |
 			grep -vE ' (TIME_WAIT|CLOSE) ' | head -n 50`, "sh", host, port)
-		t.Log("open on ", n.Name, ":\n", flows, err)
+		t.Log("flows on ", n.Name, ":\n", flows, err)
 	}
 }

@@ -21,7 +21,7 @@ func TestHTTP3(t *testing.T) {
 	c.offerGateways(t)
 	certificate := world.Certificate(t, "gateway.test", "ingress.test")
 	c.Kubectl(t, "create", "secret", "tls", "site", "--cert="+certificate+"/tls.crt", "--key="+certificate+"/tls.key")
-	c.Kubectl(t, "apply", "--filename=testdata/http3.yaml")
+	c.Kubectl(t, "apply", "--filename="+c.write(t, "site.yaml", world.HTTP3Site))
 	c.Kubectl(t, "patch", "ingressclass", "minato", "--patch",
 		`{"spec": {"parameters": {"kind": "ConfigMap", "scope": "Namespace", "namespace": "default", "name": "p"}}}`)
 	addresses := map[string]string{}

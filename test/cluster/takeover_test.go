@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"minato/test/load"
+	"minato/test/world"
 )
 
 // takeOverValues has a class of the chart. Its pods run on another node than ingress-nginx, so that an address with
@@ -43,7 +43,7 @@ const takeOverValues = `
 // ingress-nginx is imitated: see testdata/ingress-nginx.yaml. minato's agents forward the Services and announce the
 // addresses.
 func TestTakeOver(t *testing.T) {
-	c := startEdge(t, "proxy,loadbalancer")
+	c := startEdge(t)
 	values, addresses := "ingress:\n  enabled: true\n  classes:\n    minato: null", map[string]string{}
 	var pages []page
 	for _, i := range []struct{ class, release, policy, address string }{
@@ -90,23 +90,21 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// startEdge starts a cluster with testdata/web.yaml, load balancer addresses, and what the imitation needs. It has
-// kube-proxy unless the agents have the component proxy.
-func startEdge(t *testing.T, components string) *Cluster {
+// startEdge starts a cluster with testdata/web.yaml, load balancer addresses, and what the imitation needs.
+func startEdge(t *testing.T) *Cluster {
 	layout := Default
-	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:2], true, !strings.Contains(components, "proxy")
+	layout.Nodes, layout.Compact, layout.Addons = layout.Nodes[:2], true, false
 	c := NewWith(t, layout, "nginx:1.12", "registry.k8s.io/nginx-slim:0.24")
 	c.pushAgent(t)
 	c.Kubectl(t, "label", "node", c.Control.Name, "node.kubernetes.io/exclude-from-external-load-balancers-")
 	c.Kubectl(t, "apply", "-f", "testdata/web.yaml", "-f", "../../deploy/crds.yaml")
 	c.Kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
 	c.Kubectl(t, "apply", "-f", c.edit(t, readFile(t, "testdata/pool.yaml"), "ADDRESS/32", "172.30.0.200/29"))
-	c.installChart(t, "--set=agent.components={"+components+"},dns.enabled=false,ingress.enabled=false")
-	key, certificate := filepath.Join(c.dir, "tls.key"), filepath.Join(c.dir, "tls.crt")
-	c.Outside.Run(t, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-		"-subj", "/CN=imitation", "-keyout", key, "-out", certificate)
+	c.installChart(t, "--set=agent.components={proxy,loadbalancer},dns.enabled=false,ingress.enabled=false")
+	certificate := world.Certificate(t, "imitation")
 	c.Kubectl(t, "create", "namespace", "ingress-nginx")
-	c.Kubectl(t, "create", "secret", "tls", "imitation", "--namespace=ingress-nginx", "--key", key, "--cert", certificate)
+	c.Kubectl(t, "create", "secret", "tls", "imitation", "--namespace=ingress-nginx",
+		"--cert="+certificate+"/tls.crt", "--key="+certificate+"/tls.key")
 	return c
 }
 
@@ -234,7 +232,7 @@ func (c *Cluster) underLoad(t *testing.T, name string, pages []page, proxies []s
 			func(int) (string, error) {
 				proxy, err := c.fetch(p)
 				if err != nil {
-					c.logOpenFlows(t, p.address)
+					c.logFlows(t, p.address)
 				}
 				return proxy, err
 			}))

@@ -21,28 +21,15 @@ import (
 )
 
 const http3Manifests = `---
-{apiVersion: v1, kind: Service, metadata: {name: mock}, spec: {ports: [{port: 80}]}}
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: %s,
- metadata: {name: mock, labels: {kubernetes.io/service-name: mock}},
+ metadata: {name: web, labels: {kubernetes.io/service-name: web}},
  ports: [{port: 8088}], endpoints: [{addresses: ["%s"]}]}
----
-{apiVersion: v1, kind: ConfigMap, metadata: {name: p}, data: {use-http3: "true", proxy-read-timeout: "600"}}
 ---
 {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: minato}, spec: {controller: minato.io/ingress,
  parameters: {kind: ConfigMap, scope: Namespace, namespace: default, name: p}}}
----
-{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: site}, spec: {ingressClassName: minato,
- tls: [{hosts: [ingress.test], secretName: site}], rules: [{host: ingress.test, http: {paths: [
-  {path: /, pathType: Prefix, backend: {service: {name: mock, port: {number: 80}}}}]}}]}}
----
-{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: site}, spec: {gatewayClassName: minato,
- infrastructure: {parametersRef: {group: "", kind: ConfigMap, name: p}},
- listeners: [{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: site}]}}]}}
----
-{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: site},
- spec: {parentRefs: [{name: site}], rules: [{backendRefs: [{name: mock, port: 80}]}]}}
-`
+` + world.HTTP3Site
 
 func TestChromiumUsesHTTP3AndLosesNoRequestInAnUpgrade(t *testing.T) {
 	t.Parallel()

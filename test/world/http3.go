@@ -79,3 +79,20 @@ func (b HTTP3Browser) ExpectNoLoss(t testing.TB, change func()) {
 		t.Error("requests have failed")
 	}
 }
+
+// HTTP3Site puts an Ingress and a Gateway in front of the Service web, with the certificate of the Secret site. The
+// ConfigMap p turns HTTP/3 on for the Gateway; the IngressClass has to name it too.
+const HTTP3Site = `---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: p}, data: {use-http3: "true", proxy-read-timeout: "600"}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: site}, spec: {ingressClassName: minato,
+ tls: [{hosts: [ingress.test], secretName: site}], rules: [{host: ingress.test, http: {paths: [
+  {path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: site}, spec: {gatewayClassName: minato,
+ infrastructure: {parametersRef: {group: "", kind: ConfigMap, name: p}},
+ listeners: [{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: site}]}}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: site},
+ spec: {parentRefs: [{name: site}], rules: [{backendRefs: [{name: web, port: 80}]}]}}
+`
