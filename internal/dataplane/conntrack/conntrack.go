@@ -14,19 +14,15 @@
 // recognize the answer. This still happens to a client that asks again from a port that had an answer before: the
 // kernel does not say whether it waits for another one.
 //
-// For TCP there are two exceptions. When a node dies, its endpoints disappear without terminating. A client that waits
-// for an answer from such an endpoint sends its SYN again, and the flow still leads to the dead endpoint. For two
-// minutes, the same happens to another client that gets the same port. Run deletes such unanswered flows, and those
-// that began before the node had rules.
-//
-// And a flow stays established for up to five minutes if its reset has crossed a packet of the other end. A new
-// connection from the same port follows it. Run deletes such flows when their endpoint has terminated.
+// For TCP there is one exception: flows that are not established yet. When a node dies, its endpoints disappear without
+// terminating. A client that waits for an answer from such an endpoint sends its SYN again, and the flow still leads to
+// the dead endpoint. For two minutes, the same happens to another client that gets the same port. Run deletes such
+// unanswered flows, and those that began before the node had rules.
 //
 // The package also sets the conntrack limits of the node. It does not know tables and rules.
 package conntrack
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"maps"
@@ -62,8 +58,9 @@ type Cleaner struct {
 	seen    *model.Snapshot
 	stale   map[model.ServiceName]bool // Services whose flows have to be checked
 	ended   map[destination]bool       // frontends that the kernel may no longer have
-	sweeps  []*sweep
+	lost    map[model.ServiceName]unanswered
 	pending map[model.ServiceName]bool      // Services that could not be programmed yet
+	work    wake.Signal                     // for Run: lost has new entries
 	waiting []nfnl.Flow                     // stale, but maybe about to be answered
 	late    wake.Signal                     // for Run: waiting has new entries
 	opened  map[nfnl.Family]*model.Snapshot // see Opened
@@ -78,8 +75,8 @@ func New(t Table, ns netns.NS, log *slog.Logger) *Cleaner {
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18)}),
 		deleted: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
 			Help: "Flows to endpoints that are gone, deleted."}, []string{"ip_family"}),
-		stale: map[model.ServiceName]bool{}, ended: map[destination]bool{}, sweeps: newSweeps(),
-		opened: map[nfnl.Family]*model.Snapshot{}, late: wake.New(), early: wake.New()}
+		stale: map[model.ServiceName]bool{}, ended: map[destination]bool{}, lost: map[model.ServiceName]unanswered{},
+		opened: map[nfnl.Family]*model.Snapshot{}, work: wake.New(), late: wake.New(), early: wake.New()}
 }
 
 // endless reports whether clients of this protocol do not notice that their endpoint is gone.
@@ -184,7 +181,7 @@ func (c *Cleaner) Note(next *model.Snapshot) {
 		if leavesFlows(change) {
 			c.stale[change.Name] = true
 		}
-		c.noteRemoved(change, next.Node)
+		c.noteUnanswered(change, next.Node)
 	}
 	c.seen = next
 }
@@ -234,22 +231,9 @@ func (c *Cleaner) Clean(r Reached) {
 		}
 	}
 	c.pending = maps.Clone(r.Pending)
-	for _, s := range c.sweeps {
-		if len(s.removed) > 0 {
-			s.work.Notify()
-		}
+	if len(c.lost) > 0 {
+		c.work.Notify()
 	}
-}
-
-// Run deletes flows until ctx ends: the unanswered ones of UDP that Clean has left, and those of TCP.
-func (c *Cleaner) Run(ctx context.Context, t Table) {
-	var all sync.WaitGroup
-	all.Go(func() { c.deleteWaiting(ctx, t) })
-	all.Go(func() { c.deleteEarly(ctx, t) })
-	for _, s := range c.sweeps {
-		all.Go(func() { c.deleteRemoved(ctx, t, s) })
-	}
-	all.Wait()
 }
 
 // destinations returns the addresses to which clients of a frontend send. The unspecified address stands for all

@@ -28,7 +28,7 @@ func (c *Cleaner) deleteEarly(ctx context.Context, t Table) {
 			return
 		case <-c.early:
 		}
-		if wake.Sleep(ctx, sweepRest) != nil { // for packets that have passed the hook already
+		if wake.Sleep(ctx, unansweredRest) != nil { // for packets that have passed the hook already
 			return
 		}
 		c.mu.Lock()

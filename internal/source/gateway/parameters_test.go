@@ -111,6 +111,7 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		trust + ", forwarded-for-headr: X-Real-IP", "sl-protocols: TLSv1.3", "block-cidr: 10.0.0.0/8",
 		"whitelistSourceRanges: 10.0.0.0/8", "blockIps: 10.0.0.0/8", "sslEcdhCurve: X25519", "main-snippet: 'user a;'",
 		"useForwardedHeader: 'true'", "enableModSecurity: 'true'", "annotation-value-word-blocklist: lua",
+		"annotation-value-word-blacklist: lua", "modSecuritySnippet: a", "whiteListsourcerange: 10.0.0.0/8",
 		"blacklist-source-ranges: 10.0.0.0/8", "block-ips: 10.0.0.0/8", "proxyRealIpCidr: 10.0.0.0/8",
 		"whitelist-source-ranges: 10.0.0.0/8", "whitelistSourceRange: 10.0.0.0/8", "global-auth-ur: 'http://a'",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {

@@ -174,11 +174,7 @@ func (g *Global) addParameters(m ParameterMap) {
 	}
 }
 
-var camelCase = regexp.MustCompile(`([a-z0-9])([A-Z])`)
-
-func normalKey(key string) string {
-	return strings.ReplaceAll(strings.ToLower(camelCase.ReplaceAllString(key, "$1-$2")), "_", "-")
-}
+func normalKey(key string) string { return strings.ReplaceAll(strings.ToLower(key), "_", "-") }
 
 // meantKey returns the one of some keys for which a key stands, perhaps with a typing error; empty if there is none.
 func meantKey(keys, key string) string {
@@ -194,13 +190,22 @@ func meantKey(keys, key string) string {
 	return ""
 }
 
+// guardKeys may protect too, but ReadConfigMap does not count them as Protecting.
+const guardKeys = "main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist"
+
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
 func mayProtect(key, value string) bool {
 	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
 		return false
 	}
-	key = cmp.Or(meantKey(parameterKeys+" "+protectionKeys+" allowlist-source-range", key), normalKey(key))
+	return looksProtecting(key, value) || looksProtecting(camelCase.ReplaceAllString(key, "$1-$2"), value)
+}
+
+var camelCase = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+
+func looksProtecting(key, value string) bool {
+	key = cmp.Or(meantKey(parameterKeys+" "+protectionKeys+" allowlist-source-range "+guardKeys, key), normalKey(key))
 	if _, err := strconv.ParseBool(value); err != nil && value != "" {
 		value = "true"
 	}
@@ -208,8 +213,7 @@ func mayProtect(key, value string) bool {
 	case value == "", listed("ssl-redirect ssl-buffer-size", key), strings.HasPrefix(key, "ssl-session-"):
 		return false
 	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.Contains(key, "-source-range"),
-		strings.HasPrefix(key, "block-"), listed(TrustKeys, key),
-		listed("main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist", key):
+		strings.HasPrefix(key, "block-"), listed(TrustKeys, key), listed(guardKeys, key):
 		return true
 	}
 	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0

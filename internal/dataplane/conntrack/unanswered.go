@@ -1,0 +1,174 @@
+//go:build linux
+
+package conntrack
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"minato/internal/dataplane/nftables"
+	"minato/internal/model"
+	"minato/internal/sys/nfnl"
+)
+
+// unanswered has the TCP endpoints that disappeared without terminating, because their node died for example. The key
+// is the address and port to which clients connected.
+type unanswered map[destination]map[netip.AddrPort]bool
+
+// noteUnanswered records the endpoints that a change has removed, and forgets those that have come back. It does not
+// know about endpoints that disappeared while no process was running.
+func (c *Cleaner) noteUnanswered(change model.ServiceChange, node *model.Node) {
+	if change.New == nil || change.Old == nil || !change.New.Proxied || !change.Old.Proxied ||
+		sameBackends(change.Old, change.New) && slices.Equal(change.Old.Silent, change.New.Silent) {
+		return
+	}
+	lost := c.lost[change.Name]
+	for _, f := range change.New.Frontends {
+		if f.Protocol != model.TCP {
+			continue
+		}
+		gone, there := changes(change.Old, change.New, f)
+		if len(gone) == 0 && len(lost) == 0 {
+			continue
+		}
+		if lost == nil {
+			lost = unanswered{}
+			c.lost[change.Name] = lost
+		}
+		for _, d := range destinations(f, node) {
+			lost.change(d, gone, there)
+		}
+	}
+	if lost != nil && len(lost) == 0 {
+		delete(c.lost, change.Name)
+	}
+}
+
+func (u unanswered) change(d destination, gone []netip.AddrPort, there map[netip.AddrPort]bool) {
+	if u[d] == nil {
+		u[d] = map[netip.AddrPort]bool{}
+	}
+	for _, e := range gone {
+		u[d][e] = true
+	}
+	for e := range u[d] {
+		if there[e] {
+			delete(u[d], e)
+		}
+	}
+	if len(u[d]) == 0 {
+		delete(u, d)
+	}
+}
+
+// changes returns the endpoints of a frontend that disappeared without terminating, and those that exist now. Those on
+// a silent node count as gone.
+func changes(before, after *model.Service, f model.Frontend) (gone []netip.AddrPort, there map[netip.AddrPort]bool) {
+	there = map[netip.AddrPort]bool{}
+	for b := range after.Reachable(f.PortName, f.Protocol) {
+		if (b.Ready || b.Serving || b.Terminating) && !slices.Contains(after.Silent, b.NodeName) {
+			there[b.Addr] = true
+		}
+	}
+	for b := range before.Reachable(f.PortName, f.Protocol) {
+		if (b.Ready || b.Serving) && !b.Terminating && !there[b.Addr] {
+			gone = append(gone, b.Addr)
+		}
+	}
+	return gone, there
+}
+
+// takeUnanswered removes and returns the recorded endpoints of all programmed Services. Those of the others stay,
+// because clients would create the same flows again.
+func (c *Cleaner) takeUnanswered() unanswered {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := unanswered{}
+	for n, lost := range c.lost {
+		if !c.pending[n] {
+			maps.Copy(all, lost)
+			delete(c.lost, n)
+		}
+	}
+	return all
+}
+
+// How long Run collects endpoints that disappeared, and the shortest time between two searches for their flows.
+const (
+	unansweredRest  = 100 * time.Millisecond
+	unansweredLeast = time.Second
+	unansweredShare = 300 // the pause is also at least this many times as long as the last search
+)
+
+// Run deletes unanswered flows until ctx ends: those of UDP that Clean has left, and those of TCP to endpoints that
+// disappeared without terminating, or from before the rules.
+func (c *Cleaner) Run(ctx context.Context, t Table) {
+	var late sync.WaitGroup
+	defer late.Wait()
+	late.Go(func() { c.deleteWaiting(ctx, t) })
+	late.Go(func() { c.deleteEarly(ctx, t) })
+	c.deleteLost(ctx, t)
+}
+
+// answerTime is how long endpoints that are gone have to answer datagrams that they have received.
+const answerTime = time.Second
+
+func (c *Cleaner) deleteWaiting(ctx context.Context, t Table) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.late:
+		}
+		c.mu.Lock()
+		waiting := c.waiting
+		c.waiting = nil
+		c.mu.Unlock()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(answerTime):
+		}
+		for _, f := range waiting {
+			if err := t.DeleteFlow(f); err != nil {
+				c.log.Warn("a client may get no answer", "error", err)
+			}
+			c.deleted.WithLabelValues(f.Family.Label()).Inc()
+		}
+	}
+}
+
+// deleteLost deletes TCP flows. It works shortly after Clean instead of during it, because listing flows takes the
+// kernel milliseconds even if there are none. It works rarely, because a rollout removes such endpoints all the time.
+// It uses t instead of the Cleaner's own table, because Clean would have to wait if they shared one.
+func (c *Cleaner) deleteLost(ctx context.Context, t Table) {
+	var next time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.work:
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(max(unansweredRest, time.Until(next))):
+		}
+		lost := c.takeUnanswered()
+		if len(lost) == 0 {
+			continue // the endpoint is back; no flows were listed, so no pause is necessary
+		}
+		start := time.Now()
+		none := func(nftables.Key) bool { return false } // the endpoints tell whose flow it is
+		if _, err := deleteFlows(c, t, lost, none, func(gone map[netip.AddrPort]bool, f nfnl.Flow) bool {
+			return f.State == nfnl.SYNSent && gone[f.ReplySrc]
+		}); err != nil {
+			c.log.Warn("connections to endpoints that are gone may wait for an answer", "error", err)
+		}
+		next = time.Now().Add(max(unansweredLeast, unansweredShare*time.Since(start)))
+	}
+}
