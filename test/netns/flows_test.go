@@ -436,7 +436,6 @@ func TestAPortWhoseResetConntrackIgnoredWorksAfterARollout(t *testing.T) {
 		b := &s.Slices[0].Backends[0]
 		b.Ready, b.Terminating = false, true
 	}, "10.244.1.2", "10.244.1.3"))
-	time.Sleep(2 * time.Second) // the pod drains
 	w.apply(w.service("web", 1, nil, "10.244.1.3"))
 	dial()
 }

@@ -14,10 +14,13 @@
 // recognize the answer. This still happens to a client that asks again from a port that had an answer before: the
 // kernel does not say whether it waits for another one.
 //
-// For TCP there is one exception: flows that are not established yet. When a node dies, its endpoints disappear without
-// terminating. A client that waits for an answer from such an endpoint sends its SYN again, and the flow still leads to
-// the dead endpoint. For two minutes, the same happens to another client that gets the same port. Run deletes such
-// unanswered flows, and those that began before the node had rules.
+// For TCP there are two exceptions. When a node dies, its endpoints disappear without terminating. A client that waits
+// for an answer from such an endpoint sends its SYN again, and the flow still leads to the dead endpoint. For two
+// minutes, the same happens to another client that gets the same port. Run deletes such unanswered flows, and those
+// that began before the node had rules.
+//
+// And a flow stays established for up to five minutes if its reset has crossed a packet of the other end. A new
+// connection from the same port follows it. Run deletes such flows when their endpoint has terminated.
 //
 // The package also sets the conntrack limits of the node. It does not know tables and rules.
 package conntrack
@@ -65,6 +68,9 @@ type Cleaner struct {
 	late    wake.Signal                     // for Run: waiting has new entries
 	opened  map[nfnl.Family]*model.Snapshot // see Opened
 	early   wake.Signal                     // for Run: opened has new entries
+
+	terminated  map[netip.AddrPort]time.Time // TCP endpoints, and when they were removed
+	termination wake.Signal                  // for Run: terminated has entries
 }
 
 // New returns a Cleaner. If t is nil, it deletes nothing.
@@ -76,7 +82,8 @@ func New(t Table, ns netns.NS, log *slog.Logger) *Cleaner {
 		deleted: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
 			Help: "Flows to endpoints that are gone, deleted."}, []string{"ip_family"}),
 		stale: map[model.ServiceName]bool{}, ended: map[destination]bool{}, lost: map[model.ServiceName]unanswered{},
-		opened: map[nfnl.Family]*model.Snapshot{}, work: wake.New(), late: wake.New(), early: wake.New()}
+		opened: map[nfnl.Family]*model.Snapshot{}, work: wake.New(), late: wake.New(), early: wake.New(),
+		terminated: map[netip.AddrPort]time.Time{}, termination: wake.New()}
 }
 
 // endless reports whether clients of this protocol do not notice that their endpoint is gone.
@@ -182,6 +189,7 @@ func (c *Cleaner) Note(next *model.Snapshot) {
 			c.stale[change.Name] = true
 		}
 		c.noteUnanswered(change, next.Node)
+		c.noteTerminated(change)
 	}
 	c.seen = next
 }
@@ -299,9 +307,14 @@ func deleteFlows[V any](c *Cleaner, t Table, to map[destination]V, has func(nfta
 			}
 		}))
 	}
-	for _, f := range found {
+	return len(found), errors.Join(append(errs, c.deleteAll(t, found))...)
+}
+
+func (c *Cleaner) deleteAll(t Table, flows []nfnl.Flow) error {
+	var errs []error
+	for _, f := range flows {
 		errs = append(errs, t.DeleteFlow(f))
 		c.deleted.WithLabelValues(f.Family.Label()).Inc()
 	}
-	return len(found), errors.Join(errs...)
+	return errors.Join(errs...)
 }

@@ -28,7 +28,7 @@ func (c *Cleaner) deleteEarly(ctx context.Context, t Table) {
 			return
 		case <-c.early:
 		}
-		if wake.Sleep(ctx, unansweredRest) != nil { // for packets that have passed the hook already
+		if wake.Sleep(ctx, searchRest) != nil { // for packets that have passed the hook already
 			return
 		}
 		c.mu.Lock()
@@ -60,10 +60,7 @@ func (c *Cleaner) deleteUntranslated(t Table, family nfnl.Family, s *model.Snaps
 			if !svc.Proxied || f.Protocol != model.TCP {
 				continue
 			}
-			for _, flow := range waiting[f.Addr] {
-				err = errors.Join(err, t.DeleteFlow(flow))
-				c.deleted.WithLabelValues(family.Label()).Inc()
-			}
+			err = errors.Join(err, c.deleteAll(t, waiting[f.Addr]))
 			delete(waiting, f.Addr)
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"minato/internal/dataplane/nftables"
@@ -97,23 +96,6 @@ func (c *Cleaner) takeUnanswered() unanswered {
 	return all
 }
 
-// How long Run collects endpoints that disappeared, and the shortest time between two searches for their flows.
-const (
-	unansweredRest  = 100 * time.Millisecond
-	unansweredLeast = time.Second
-	unansweredShare = 300 // the pause is also at least this many times as long as the last search
-)
-
-// Run deletes unanswered flows until ctx ends: those of UDP that Clean has left, and those of TCP to endpoints that
-// disappeared without terminating, or from before the rules.
-func (c *Cleaner) Run(ctx context.Context, t Table) {
-	var late sync.WaitGroup
-	defer late.Wait()
-	late.Go(func() { c.deleteWaiting(ctx, t) })
-	late.Go(func() { c.deleteEarly(ctx, t) })
-	c.deleteLost(ctx, t)
-}
-
 // answerTime is how long endpoints that are gone have to answer datagrams that they have received.
 const answerTime = time.Second
 
@@ -133,42 +115,22 @@ func (c *Cleaner) deleteWaiting(ctx context.Context, t Table) {
 			return
 		case <-time.After(answerTime):
 		}
-		for _, f := range waiting {
-			if err := t.DeleteFlow(f); err != nil {
-				c.log.Warn("a client may get no answer", "error", err)
-			}
-			c.deleted.WithLabelValues(f.Family.Label()).Inc()
+		if err := c.deleteAll(t, waiting); err != nil {
+			c.log.Warn("a client may get no answer", "error", err)
 		}
 	}
 }
 
-// deleteLost deletes TCP flows. It works shortly after Clean instead of during it, because listing flows takes the
-// kernel milliseconds even if there are none. It works rarely, because a rollout removes such endpoints all the time.
-// It uses t instead of the Cleaner's own table, because Clean would have to wait if they shared one.
+// deleteLost deletes the TCP flows that endpoints did not answer before they disappeared.
 func (c *Cleaner) deleteLost(ctx context.Context, t Table) {
-	var next time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-c.work:
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(max(unansweredRest, time.Until(next))):
-		}
+	searchRarely(ctx, c.work, func() bool {
 		lost := c.takeUnanswered()
-		if len(lost) == 0 {
-			continue // the endpoint is back; no flows were listed, so no pause is necessary
-		}
-		start := time.Now()
 		none := func(nftables.Key) bool { return false } // the endpoints tell whose flow it is
 		if _, err := deleteFlows(c, t, lost, none, func(gone map[netip.AddrPort]bool, f nfnl.Flow) bool {
 			return f.State == nfnl.SYNSent && gone[f.ReplySrc]
 		}); err != nil {
 			c.log.Warn("connections to endpoints that are gone may wait for an answer", "error", err)
 		}
-		next = time.Now().Add(max(unansweredLeast, unansweredShare*time.Since(start)))
-	}
+		return len(lost) > 0
+	})
 }

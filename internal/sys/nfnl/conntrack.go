@@ -20,6 +20,7 @@ type Flow struct {
 	ID                 uint32         // distinguishes it from a later flow between the same addresses
 	State              string         // state of TCP and SCTP, in lower case; otherwise Replied or Unreplied
 	Left               time.Duration  // until the kernel forgets the flow, if no more packets come
+	Unacknowledged     bool           // one end of TCP has sent data that the other has not acknowledged
 }
 
 // Constants of linux/netfilter/nfnetlink_conntrack.h that are missing in golang.org/x/sys.
@@ -46,9 +47,12 @@ const (
 	ctaIPv6Src = 3
 	ctaIPv6Dst = 4
 
-	ctaProtoInfoTCP  = 1
-	ctaProtoInfoSCTP = 3
-	ctaInfoState     = 1 // for both protocols
+	ctaProtoInfoTCP   = 1
+	ctaProtoInfoSCTP  = 3
+	ctaInfoState      = 1 // for both protocols
+	ctaTCPFlagsOrig   = 4
+	ctaTCPFlagsReply  = 5
+	tcpUnacknowledged = 0x10 // IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED
 
 	statusReplied = 1 << 1 // IPS_SEEN_REPLY
 
@@ -143,6 +147,11 @@ func decodeFlow(f Family, b []byte) Flow {
 		case ctaProtoInfo:
 			if s := decodeState(v); s != "" {
 				flow.State = s
+			}
+			for t, flags := range Attrs(Attr(v, ctaProtoInfoTCP)) {
+				if (t == ctaTCPFlagsOrig || t == ctaTCPFlagsReply) && len(flags) > 0 && flags[0]&tcpUnacknowledged != 0 {
+					flow.Unacknowledged = true
+				}
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -117,32 +118,41 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 }
 
 func TestOnlyFlowsThatAreOverEndWithATerminatingEndpoint(t *testing.T) {
-	flow := func(to, state string, left time.Duration) nfnl.Flow {
+	flow := func(to, state string, left time.Duration, unacknowledged bool) nfnl.Flow {
 		return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Dst: netip.MustParseAddrPort("10.96.0.1:80"),
-			ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state, Left: left}
+			ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state, Left: left, Unacknowledged: unacknowledged}
 	}
-	over := flow("10.244.2.3", nfnl.Established, 4*time.Minute)
 	kept := []nfnl.Flow{ // the pod may still run, if only its labels have changed
-		flow("10.244.2.3", nfnl.Established, 23*time.Hour),    // idle
-		flow("10.244.2.3", nfnl.Established, 299*time.Second), // data is on its way
-		flow("10.244.2.3", "fin wait", time.Minute),           // one end still sends
-		flow("10.244.1.4", nfnl.Established, 4*time.Minute)}
+		flow("10.244.2.3", nfnl.Established, 23*time.Hour, false),   // idle
+		flow("10.244.2.3", nfnl.Established, 4*time.Minute, false),  // the window is closed
+		flow("10.244.2.3", nfnl.Established, 299*time.Second, true), // data is on its way
+		flow("10.244.2.3", "fin wait", time.Minute, true),           // one end still sends
+		flow("10.244.1.4", nfnl.Established, 4*time.Minute, true)}
+	all := append(slices.Clone(kept), flow("10.244.2.3", nfnl.Established, 4*time.Minute, true))
+	ready := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
+	draining := snapshot(terminating(web("a", 1, "10.244.2.3", "10.244.1.4")))
+	removed := edited(draining, web("a", 1, "10.244.1.4")).On(theNode)
 	for name, c := range map[string]struct {
-		before *model.Service
-		want   []nfnl.Flow
+		steps []*model.Snapshot
+		want  []nfnl.Flow
 	}{
-		"terminating": {terminating(web("a", 1, "10.244.2.3", "10.244.1.4")), kept},
-		"ready":       {web("a", 1, "10.244.2.3", "10.244.1.4"), append(slices.Clone(kept), over)},
+		"it has terminated":      {[]*model.Snapshot{draining, removed}, kept},
+		"it was not terminating": {[]*model.Snapshot{ready, edited(ready, web("a", 1, "10.244.1.4")).On(theNode)}, all},
+		"its node is silent":     {[]*model.Snapshot{draining, draining.WithSilent([]string{"node2"}, model.Empty())}, all},
+		"another pod has its address": {
+			[]*model.Snapshot{draining, removed, edited(removed, web("b", 2, "10.244.2.3")).On(theNode)}, all},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ct := &flows{flows: append(slices.Clone(kept), over)}
+			ct := &flows{flows: slices.Clone(all)}
 			synctest.Test(t, func(t *testing.T) {
-				both := snapshot(c.before)
-				apply(t, startWith(t, ct, both), edited(both, web("a", 1, "10.244.1.4")).On(theNode))
-				time.Sleep(time.Second)
+				a := startWith(t, ct, c.steps[0])
+				for _, next := range c.steps[1:] {
+					apply(t, a, next)
+				}
+				time.Sleep(2 * time.Second)
 				synctest.Wait()
-				if !slices.Equal(ct.flows, c.want) || ct.lists != 1 {
-					t.Errorf("left are %v, want %v; listed %d times", ct.flows, c.want, ct.lists)
+				if !slices.Equal(ct.flows, c.want) {
+					t.Errorf("left are %v, want %v", ct.flows, c.want)
 				}
 			})
 		})
@@ -179,15 +189,14 @@ func TestFlowsToAnEndpointThatIsBackStay(t *testing.T) {
 
 // TestFlowsOfTCPAreListedOnceASecondAtMost removes endpoints all the time, as a rollout does.
 func TestFlowsOfTCPAreListedOnceASecondAtMost(t *testing.T) {
-	for _, before := range []*model.Service{web("a", 1, "10.244.2.3", "10.244.1.4"),
-		terminating(web("a", 1, "10.244.2.3", "10.244.1.4"))} {
-		ct, both := &flows{}, snapshot(before)
-		one := edited(both, web("a", 1, "10.244.1.4")).On(theNode)
+	for _, state := range []func(*model.Service) *model.Service{terminating,
+		func(ready *model.Service) *model.Service { return ready }} {
+		ct, now := &flows{}, snapshot(web("a", 1, "10.244.1.4"))
 		synctest.Test(t, func(t *testing.T) {
-			a := startWith(t, ct, both)
-			for range 500 { // 10 s
-				apply(t, a, both)
-				apply(t, a, one)
+			a := startWith(t, ct, now)
+			for i := range 500 { // 10 s
+				now = edited(now, state(web("a", 1, fmt.Sprint("10.244.2.", 1+i%250), "10.244.1.4"))).On(theNode)
+				apply(t, a, now)
 				time.Sleep(20 * time.Millisecond)
 			}
 			synctest.Wait()

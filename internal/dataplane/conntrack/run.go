@@ -1,0 +1,49 @@
+//go:build linux
+
+package conntrack
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"minato/internal/sys/wake"
+)
+
+// Run deletes flows until ctx ends: the unanswered ones of UDP that Clean has left, and those of TCP. Clean does not
+// search for the latter, because listing flows takes the kernel milliseconds even if there are none. Run uses t instead
+// of the Cleaner's own table, because Clean would have to wait if they shared one.
+func (c *Cleaner) Run(ctx context.Context, t Table) {
+	var all sync.WaitGroup
+	all.Go(func() { c.deleteWaiting(ctx, t) })
+	all.Go(func() { c.deleteEarly(ctx, t) })
+	all.Go(func() { c.deleteLost(ctx, t) })
+	all.Go(func() { c.deleteTerminated(ctx, t) })
+	all.Wait()
+}
+
+// How long Run collects endpoints that disappeared, and the shortest time between two searches for their flows.
+const (
+	searchRest  = 100 * time.Millisecond
+	searchLeast = time.Second
+	searchShare = 300 // the pause is also at least this many times as long as the last search
+)
+
+// searchRarely calls search when there is work. It pauses after a search that has listed flows, because a rollout
+// removes endpoints all the time.
+func searchRarely(ctx context.Context, work wake.Signal, search func() (listed bool)) {
+	var next time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-work:
+		}
+		if wake.Sleep(ctx, max(searchRest, time.Until(next))) != nil {
+			return
+		}
+		if start := time.Now(); search() {
+			next = time.Now().Add(max(searchLeast, searchShare*time.Since(start)))
+		}
+	}
+}

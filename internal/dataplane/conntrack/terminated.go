@@ -1,0 +1,99 @@
+//go:build linux
+
+package conntrack
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/sys/nfnl"
+)
+
+// The kernel keeps a flow with data that was not acknowledged for five minutes after its last packet.
+const (
+	unacknowledgedTimeout = 5 * time.Minute
+	quiet                 = time.Second
+)
+
+// over reports whether nobody sends the unacknowledged data of a flow again, as after a reset that the kernel doubts.
+func over(f nfnl.Flow) bool {
+	return f.State == nfnl.Established && f.Unacknowledged && f.Left < unacknowledgedTimeout-quiet
+}
+
+// noteTerminated records the terminating TCP endpoints that a change has removed, and forgets those whose address is in
+// use again. It reads only the slices: pods still run if their share has lost its weight, or their node is silent.
+func (c *Cleaner) noteTerminated(change model.ServiceChange) {
+	if change.New == nil {
+		return
+	}
+	var before []*model.BackendSlice
+	if change.Old != nil {
+		before = change.Old.Slices
+	}
+	for _, s := range before {
+		if slices.Contains(change.New.Slices, s) {
+			continue
+		}
+		for _, b := range s.Backends {
+			if b.Terminating && b.Protocol == model.TCP {
+				c.terminated[b.Addr] = time.Now()
+			}
+		}
+	}
+	if len(c.terminated) == 0 {
+		return
+	}
+	for _, s := range change.New.Slices {
+		for _, b := range s.Backends {
+			delete(c.terminated, b.Addr)
+		}
+	}
+	if len(c.terminated) > 0 {
+		c.termination.Notify()
+	}
+}
+
+// takeTerminated removes and returns the endpoints that are gone for so long that their flows are quiet.
+func (c *Cleaner) takeTerminated() map[netip.AddrPort]bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	taken, left := map[netip.AddrPort]bool{}, map[netip.AddrPort]time.Time{}
+	for e, gone := range c.terminated {
+		if time.Since(gone) > quiet {
+			taken[e] = true
+		} else {
+			left[e] = gone
+			c.termination.Notify()
+		}
+	}
+	c.terminated = left
+	return taken
+}
+
+// deleteTerminated has its own pause, so that rollouts do not delay the search after a node has died.
+func (c *Cleaner) deleteTerminated(ctx context.Context, t Table) {
+	searchRarely(ctx, c.termination, func() bool {
+		gone := c.takeTerminated()
+		families := map[nfnl.Family]bool{}
+		for e := range gone {
+			families[nfnl.FamilyOf(e.Addr())] = true
+		}
+		var found []nfnl.Flow
+		var err error
+		for family := range families {
+			err = errors.Join(err, t.Flows(family, uint8(model.TCP), func(f nfnl.Flow) {
+				if gone[f.ReplySrc] && f.ReplySrc != f.Dst && over(f) {
+					found = append(found, f)
+				}
+			}))
+		}
+		if err := errors.Join(err, c.deleteAll(t, found)); err != nil {
+			c.log.Warn("a client that uses a port again may get no answer", "error", err)
+		}
+		return len(gone) > 0
+	})
+}
