@@ -29,9 +29,10 @@ const (
 	searchShare = 300 // the pause is also at least this many times as long as the last search
 )
 
-// searchRarely calls search when there is work. It pauses after a search that has listed flows, because a rollout
-// removes endpoints all the time.
-func searchRarely(ctx context.Context, work wake.Signal, search func() (listed bool)) {
+// searchRarely searches for the flows of the endpoints that take returns. It pauses after each search, because a
+// rollout removes endpoints all the time.
+func searchRarely[M ~map[K]V, K comparable, V any](ctx context.Context, work wake.Signal, take func() M,
+	search func(M)) {
 	var next time.Time
 	for {
 		select {
@@ -42,7 +43,9 @@ func searchRarely(ctx context.Context, work wake.Signal, search func() (listed b
 		if wake.Sleep(ctx, max(searchRest, time.Until(next))) != nil {
 			return
 		}
-		if start := time.Now(); search() {
+		if endpoints := take(); len(endpoints) > 0 {
+			start := time.Now()
+			search(endpoints)
 			next = time.Now().Add(max(searchLeast, searchShare*time.Since(start)))
 		}
 	}

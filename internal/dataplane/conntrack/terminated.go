@@ -7,21 +7,29 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strconv"
 	"time"
 
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 )
 
-// The kernel keeps a flow with data that was not acknowledged for five minutes after its last packet.
-const (
-	unacknowledgedTimeout = 5 * time.Minute
-	quiet                 = time.Second
-)
+const quiet = time.Second
 
 // over reports whether nobody sends the unacknowledged data of a flow again, as after a reset that the kernel doubts.
-func over(f nfnl.Flow) bool {
-	return f.State == nfnl.Established && f.Unacknowledged && f.Left < unacknowledgedTimeout-quiet
+func over(f nfnl.Flow, timeout time.Duration) bool {
+	return f.State == nfnl.Established && f.Unacknowledged && f.Left < timeout-quiet
+}
+
+// busyTimeout returns the least time that a packet gives to a flow with unacknowledged data.
+func (c *Cleaner) busyTimeout() time.Duration {
+	least := 5 * time.Minute // the kernel's default
+	for _, state := range []string{"unacknowledged", "max_retrans", "established"} {
+		if seconds, err := strconv.Atoi(c.setting("nf_conntrack_tcp_timeout_" + state)); err == nil {
+			least = min(least, time.Duration(seconds)*time.Second)
+		}
+	}
+	return least
 }
 
 // noteTerminated records the terminating TCP endpoints that a change has removed, and forgets those whose address is in
@@ -76,9 +84,8 @@ func (c *Cleaner) takeTerminated() map[netip.AddrPort]bool {
 
 // deleteTerminated has its own pause, so that rollouts do not delay the search after a node has died.
 func (c *Cleaner) deleteTerminated(ctx context.Context, t Table) {
-	searchRarely(ctx, c.termination, func() bool {
-		gone := c.takeTerminated()
-		families := map[nfnl.Family]bool{}
+	searchRarely(ctx, c.termination, c.takeTerminated, func(gone map[netip.AddrPort]bool) {
+		timeout, families := c.busyTimeout(), map[nfnl.Family]bool{}
 		for e := range gone {
 			families[nfnl.FamilyOf(e.Addr())] = true
 		}
@@ -86,7 +93,7 @@ func (c *Cleaner) deleteTerminated(ctx context.Context, t Table) {
 		var err error
 		for family := range families {
 			err = errors.Join(err, t.Flows(family, uint8(model.TCP), func(f nfnl.Flow) {
-				if gone[f.ReplySrc] && f.ReplySrc != f.Dst && over(f) {
+				if gone[f.ReplySrc] && f.ReplySrc != f.Dst && over(f, timeout) {
 					found = append(found, f)
 				}
 			}))
@@ -94,6 +101,5 @@ func (c *Cleaner) deleteTerminated(ctx context.Context, t Table) {
 		if err := errors.Join(err, c.deleteAll(t, found)); err != nil {
 			c.log.Warn("a client that uses a port again may get no answer", "error", err)
 		}
-		return len(gone) > 0
 	})
 }

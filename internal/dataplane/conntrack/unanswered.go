@@ -123,14 +123,12 @@ func (c *Cleaner) deleteWaiting(ctx context.Context, t Table) {
 
 // deleteLost deletes the TCP flows that endpoints did not answer before they disappeared.
 func (c *Cleaner) deleteLost(ctx context.Context, t Table) {
-	searchRarely(ctx, c.work, func() bool {
-		lost := c.takeUnanswered()
+	searchRarely(ctx, c.work, c.takeUnanswered, func(lost unanswered) {
 		none := func(nftables.Key) bool { return false } // the endpoints tell whose flow it is
 		if _, err := deleteFlows(c, t, lost, none, func(gone map[netip.AddrPort]bool, f nfnl.Flow) bool {
 			return f.State == nfnl.SYNSent && gone[f.ReplySrc]
 		}); err != nil {
 			c.log.Warn("connections to endpoints that are gone may wait for an answer", "error", err)
 		}
-		return len(lost) > 0
 	})
 }

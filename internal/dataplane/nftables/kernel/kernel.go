@@ -185,9 +185,8 @@ func (a *Applier) Except(names ...model.ServiceName) {
 
 func (a *Applier) outdated() bool { return outdated(a.tables) }
 
-// Run does the periodic work until ctx ends, and then returns nil: it deletes TCP flows that no endpoint has answered,
-// and checks how many clients session affinity remembers. It uses a socket of its own, because Program would have to
-// wait if they shared one.
+// Run does the periodic work until ctx ends, and then returns nil: it deletes stale flows, and checks how many clients
+// session affinity remembers. It uses a socket of its own, because Program would have to wait if they shared one.
 func (a *Applier) Run(ctx context.Context) error {
 	flows, rules := a.cfg.Conntrack, a.cfg.Kernel
 	if a.own {
