@@ -144,10 +144,10 @@ images: ## make the test images from Debian packages
 ##@ Test on other systems and releases
 .PHONY: test-cluster test-vm test-packages test-installs test-upgrade cross test-arm64
 
-test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C
+test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
-	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v \
-		-timeout $(if $(HOLD),0,3h) -run '$(RUN)' . $(if $(HOLD),-args -hold)
+	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) MINATO_RELEASE=$(abspath $(RELEASE)) \
+		go test -count=1 -v -timeout $(if $(HOLD),0,3h) -run '$(RUN)' . $(if $(HOLD),-args -hold)
 
 test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13 and on arm64, in QEMU; RELEASE=bin/release, RUN=regex, SKIP=regex, HOLD=1
 	@scripts/setup vm
@@ -162,8 +162,8 @@ test-installs: build ## build MetalLB and other systems from source, install the
 	cd test/installs && GOTOOLCHAIN=auto GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
 		go test -count=1 -v -timeout 60m .
 
-test-upgrade: build ## move a cluster from an earlier release to this one and back; FROM=COMMIT, else the last tag or commit
-	@scripts/test-upgrade $(FROM)
+test-upgrade: $(if $(RELEASE),,build) ## move a cluster from an earlier release to this one and back; FROM=COMMIT, else the last tag or commit; RELEASE=bin/release
+	@scripts/test-upgrade '$(FROM)' $(RELEASE)
 
 cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without optimization, which takes half the time
 	GOARCH=arm64 go build -gcflags 'all=-N -l -dwarf=false' -ldflags '-s -w' -o /dev/null ./cmd/...

@@ -30,8 +30,10 @@ func suites(top string) ([]suite, error) {
 	guests, errGuests := functions(top, "Test", "test/vm")
 	stresses, errStresses := functions(top, "Test", "test/stress/instance")
 	fuzzers, errFuzzers := functions(top, "Fuzz", "...")
+	updates := []string{"TestUpdate", "TestWeek"}                 // they start from earlier releases
 	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { // the first two have targets of their own
-		return name == "TestConformance" || name == "TestGatewayConformance" || name == "TestTable"
+		return name == "TestConformance" || name == "TestGatewayConformance" || name == "TestTable" ||
+			slices.Contains(updates, name)
 	})
 	settings, errSettings := find(top, `^\t\{name: "\K[^"]+`, "test/cluster/settings_test.go")
 	for _, name := range settings { // together, they take more than an hour
@@ -42,10 +44,11 @@ func suites(top string) ([]suite, error) {
 		{"the articles with both IP families, and with IPv6 alone",
 			targets("test-walkthrough-dual", "test-walkthrough-ipv6")},
 		{"kube-proxy's tests, CoreDNS's answers and h2spec", targets("oracle", "oracle-dns", "oracle-http2")},
-		{"clusters of kubeadm", tests("test-cluster", kubeadm)},
+		{"clusters of kubeadm", append(tests("test-cluster", kubeadm), released(tests("test-cluster", updates))...)},
 		{"Kubernetes' conformance specs", each("conformance", "TARGET", "up", "agent")},
 		{"the Gateway API's conformance suite", reporting(each("conformance-gateway", "TARGET", "up", "agent"))},
-		{"upgrades from the releases, and back", each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2")},
+		{"upgrades from the releases, and back",
+			released(each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2"))},
 		{"the package, a clone and krew", released(targets("test-packages"))},
 		{"Debian systems, Docker and Podman in QEMU",
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},

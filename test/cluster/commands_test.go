@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"os"
 	"slices"
 	"strings"
@@ -104,10 +105,12 @@ func (c *Cluster) asAdmin(t *testing.T, program string, args ...string) {
 	t.Logf("%s %s took %s:\n%s", start.Format(time.TimeOnly), args, time.Since(start).Round(time.Second), out)
 }
 
+func chart() string { return cmp.Or(released("minato-chart.tgz"), "../../deploy/chart") }
+
 // installChart is the second command of docs/start/install.md.
 func (c *Cluster) installChart(t *testing.T, flags ...string) {
 	t.Helper()
-	c.helm(t, append([]string{"install", "minato", "../../deploy/chart", "--namespace=minato-system",
+	c.helm(t, append([]string{"install", "minato", chart(), "--namespace=minato-system",
 		"--create-namespace", "--set=image.repository=" + c.agentImage() + ",image.tag=latest"}, flags...)...)
 }
 

@@ -6,13 +6,14 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"os"
 	"path/filepath"
 	"runtime"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
-	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 )
 
@@ -38,7 +39,7 @@ func (c *Cluster) startRegistry(t testing.TB) {
 }
 
 // push sends an image to the registry.
-func (c *Cluster) push(t testing.TB, image string, content v1.Image) {
+func (c *Cluster) push(t testing.TB, image string, content remote.Taggable) {
 	t.Helper()
 	tag, err := name.NewTag(image)
 	if err != nil {
@@ -49,7 +50,7 @@ func (c *Cluster) push(t testing.TB, image string, content v1.Image) {
 		t.Fatal(err)
 	}
 	fromOutside := remote.WithTransport(&http.Transport{DialContext: c.Outside.NS.DialContext})
-	if err := remote.Write(tag, content, fromOutside); err != nil {
+	if err := remote.Push(tag, content, fromOutside); err != nil {
 		t.Fatalf("send image %s to the registry: %v", image, err)
 	}
 }
@@ -57,9 +58,42 @@ func (c *Cluster) push(t testing.TB, image string, content v1.Image) {
 // agentImage is the image of minato-agent in the cluster's registry.
 func (c *Cluster) agentImage() string { return c.registry + "/minato-agent" }
 
-// pushAgent makes the image of minato-agent and sends it to the registry, as `make image PUSH=1` does.
+// pushAgent makes the image of minato-agent and sends it to the registry, as `make image PUSH=1` does. If a
+// release is tested, it sends the image of that.
 func (c *Cluster) pushAgent(t testing.TB) {
 	t.Helper()
+	if archive := released("minato-agent-image.tar"); archive != "" {
+		c.pushArchive(t, c.agentImage()+":latest", archive)
+		return
+	}
 	c.Outside.Run(t, c.bin+"image", "-push", c.agentImage()+":latest", filepath.Join(c.dir, "agent.tar"),
 		runtime.GOARCH+"="+c.bin+"minato-agent")
+}
+
+// pushArchive sends an OCI archive with the images of all architectures.
+func (c *Cluster) pushArchive(t testing.TB, image, archive string) {
+	t.Helper()
+	dir := t.TempDir()
+	c.Outside.Run(t, "tar", "--extract", "--file="+archive, "--directory="+dir)
+	top, err := layout.ImageIndexFromPath(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, err := top.IndexManifest()
+	if err != nil {
+		t.Fatal(err)
+	}
+	images, err := top.ImageIndex(list.Manifests[0].Digest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.push(t, image, images)
+}
+
+// released returns the path of a file of the release that is tested; empty if the checkout is tested.
+func released(file string) string {
+	if folder := os.Getenv("MINATO_RELEASE"); folder != "" {
+		return filepath.Join(folder, file)
+	}
+	return ""
 }

@@ -110,7 +110,7 @@ func startEdge(t *testing.T) *Cluster {
 
 func (c *Cluster) upgradeChart(t *testing.T, values string) {
 	t.Helper()
-	c.helm(t, "upgrade", "minato", "../../deploy/chart", "--namespace=minato-system", "--reset-then-reuse-values",
+	c.helm(t, "upgrade", "minato", chart(), "--namespace=minato-system", "--reset-then-reuse-values",
 		"--wait", "--values="+c.write(t, "values.yaml", values))
 }
 

@@ -41,7 +41,7 @@ func TestUpdate(t *testing.T) {
 	values := c.write(t, "values.yaml", fmt.Sprintf("image: {repository: %q}\nagent: {config: {api-server: [%q], "+
 		"service-cidr: [%s]}}\n", c.agentImage(), c.Control.Addr+":6443", layout.ServiceCIDR))
 	helm := func(verb string, flags ...string) {
-		c.helm(t, append([]string{verb, "minato", "../../deploy/chart", "--namespace=kube-system",
+		c.helm(t, append([]string{verb, "minato", chart(), "--namespace=kube-system",
 			"--values=" + values, "--force-conflicts", "--wait"}, flags...)...)
 		c.waitForAgents(t)
 	}

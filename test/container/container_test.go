@@ -15,8 +15,9 @@ import (
 	"minato/test/world"
 )
 
-// deploy starts a shop in two namespaces. Each writes its page into a persistent volume once.
-func deploy(t *testing.T, c *container) {
+// deploy starts a shop in two namespaces. Each writes its page into a persistent volume once. edits are
+// commands of sed for the manifest.
+func deploy(t *testing.T, c *container, edits ...string) {
 	t.Helper()
 	cache, err := recipe.Cache()
 	if err != nil {
@@ -29,7 +30,8 @@ func deploy(t *testing.T, c *container) {
 	c.run(t, images["busybox"], "minato image load -", "busybox")
 	for _, namespace := range namespaces {
 		c.run(t, "testdata/shop.yaml", fmt.Sprintf(`kubectl create namespace %[1]s
-			sed s/SITE/%[1]s.localhost/ | kubectl -n %[1]s apply -f -`, namespace), "created")
+			sed '%[2]s' | sed s/SITE/%[1]s.localhost/ | kubectl -n %[1]s apply -f -`,
+			namespace, strings.Join(edits, ";")), "created")
 	}
 }
 
