@@ -16,7 +16,8 @@ import (
 
 const quiet = time.Second
 
-// over reports whether nobody sends the unacknowledged data of a flow again, as after a reset that the kernel doubts.
+// over reports whether a flow has unacknowledged data, and has seen no retransmission for a second. This is how a flow
+// looks when conntrack has ignored its reset.
 func over(f nfnl.Flow, timeout time.Duration) bool {
 	return f.State == nfnl.Established && f.Unacknowledged && f.Left < timeout-quiet
 }

@@ -12,6 +12,7 @@ import (
 	"minato/internal/dataplane/nftables"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
+	"minato/internal/sys/wake"
 )
 
 // unanswered has the TCP endpoints that disappeared without terminating, because their node died for example. The key
@@ -110,10 +111,8 @@ func (c *Cleaner) deleteWaiting(ctx context.Context, t Table) {
 		waiting := c.waiting
 		c.waiting = nil
 		c.mu.Unlock()
-		select {
-		case <-ctx.Done():
+		if wake.Sleep(ctx, answerTime) != nil {
 			return
-		case <-time.After(answerTime):
 		}
 		if err := c.deleteAll(t, waiting); err != nil {
 			c.log.Warn("a client may get no answer", "error", err)

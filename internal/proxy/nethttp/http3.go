@@ -242,7 +242,6 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 	}
 	delete(r.Header, "Host") // quic-go has compared it with r.Host
 
-	control := http.NewResponseController(w)
 	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // net/http does this for HTTP/2
 		delete(r.Header, "Expect")
 		w.WriteHeader(http.StatusContinue) // quic-go buffers so few bytes, whatever the window of the client
@@ -255,7 +254,7 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 		c.leave()
 	}
 	// The rest in quic-go's buffer gets the time of a write; see stall.
-	_ = control.SetWriteDeadline(time.Now().Add(time.Duration(1+c.writers.Load()) * h.Silence))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.writers.Load()) * h.Silence))
 }
 
 // findBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other

@@ -199,7 +199,8 @@ func mayProtect(key, value string) bool {
 	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
 		return false
 	}
-	return looksProtecting(key, value) || looksProtecting(camelCase.ReplaceAllString(key, "$1-$2"), value)
+	dashed := camelCase.ReplaceAllString(key, "$1-$2")
+	return looksProtecting(key, value) || dashed != key && looksProtecting(dashed, value)
 }
 
 var camelCase = regexp.MustCompile(`([a-z0-9])([A-Z])`)
