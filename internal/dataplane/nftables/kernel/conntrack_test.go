@@ -187,21 +187,28 @@ func TestFlowsToAnEndpointThatIsBackStay(t *testing.T) {
 	})
 }
 
-// TestFlowsOfTCPAreListedOnceASecondAtMost removes endpoints all the time, as a rollout does.
+// TestFlowsOfTCPAreListedOnceASecondAtMost removes endpoints all the time, as a rollout or a flapping probe does.
 func TestFlowsOfTCPAreListedOnceASecondAtMost(t *testing.T) {
-	for _, state := range []func(*model.Service) *model.Service{terminating,
-		func(ready *model.Service) *model.Service { return ready }} {
-		ct, now := &flows{}, snapshot(web("a", 1, "10.244.1.4"))
+	one := func() *model.Service { return web("a", 1, "10.244.1.4") }
+	two := func(i int) *model.Service { return web("a", 1, fmt.Sprint("10.244.2.", 1+i%250), "10.244.1.4") }
+	for name, changes := range map[string]func(int) []*model.Service{
+		"one comes and goes":  func(int) []*model.Service { return []*model.Service{two(0), one()} },
+		"ready ones go":       func(i int) []*model.Service { return []*model.Service{two(i)} },
+		"terminating ones go": func(i int) []*model.Service { return []*model.Service{terminating(two(i))} },
+	} {
+		ct, now := &flows{}, snapshot(one())
 		synctest.Test(t, func(t *testing.T) {
 			a := startWith(t, ct, now)
 			for i := range 500 { // 10 s
-				now = edited(now, state(web("a", 1, fmt.Sprint("10.244.2.", 1+i%250), "10.244.1.4"))).On(theNode)
-				apply(t, a, now)
+				for _, service := range changes(i) {
+					now = edited(now, service).On(theNode)
+					apply(t, a, now)
+				}
 				time.Sleep(20 * time.Millisecond)
 			}
 			synctest.Wait()
 			if ct.lists < 9 || ct.lists > 11 {
-				t.Errorf("listed %d times in 10 s", ct.lists)
+				t.Errorf("%s: listed %d times in 10 s", name, ct.lists)
 			}
 		})
 	}
