@@ -156,6 +156,7 @@ test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13
 		-skip '$(SKIP)' ./test/vm $(if $(HOLD),-args -hold)
 
 test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb, a clone and krew in namespaces, and run the README; RELEASE=bin/release
+	@scripts/test-setup
 	@scripts/test-packages $(RELEASE)
 
 test-installs: build ## build MetalLB and other systems from source, install them on `minato up` and use them (20 minutes)
