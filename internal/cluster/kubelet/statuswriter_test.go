@@ -196,8 +196,9 @@ func (c *contestedPod) setReady(ready v1.ConditionStatus) {
 func TestTheNodeControllerDoesNotHaveTheLastWord(t *testing.T) {
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
-			random := rand.New(rand.NewPCG(seed, 0))
-			moment := func() { time.Sleep(time.Duration(random.IntN(20)) * time.Millisecond) }
+			random := func(goroutine uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, goroutine)) }
+			controller, writer, worker := random(0), random(1), random(2)
+			moment := func(r *rand.Rand) { time.Sleep(time.Duration(r.IntN(20)) * time.Millisecond) }
 			pod := specified("a", v1.RestartPolicyAlways)
 			pod.ResourceVersion = "7"
 			pod.Status.Conditions = []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue},
@@ -205,7 +206,7 @@ func TestTheNodeControllerDoesNotHaveTheLastWord(t *testing.T) {
 			api := &contestedPod{pod: pod, versions: make(chan *v1.Pod, 100)}
 			client := fake.NewClientset()
 			client.PrependReactor("patch", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
-				moment()
+				moment(writer)
 				answer := api.change(func(p *v1.Pod) {
 					before, _ := json.Marshal(p)
 					after, err := strategicpatch.StrategicMergePatch(before, a.(clienttesting.PatchAction).GetPatch(), v1.Pod{})
@@ -214,7 +215,7 @@ func TestTheNodeControllerDoesNotHaveTheLastWord(t *testing.T) {
 						t.Error(err)
 					}
 				})
-				moment()
+				moment(writer)
 				return true, answer, nil
 			})
 			w := newStatusWriter(client, slog.New(slog.DiscardHandler))
@@ -227,7 +228,7 @@ func TestTheNodeControllerDoesNotHaveTheLastWord(t *testing.T) {
 					case <-ctx.Done():
 						return
 					case shown := <-api.versions:
-						moment()
+						moment(worker)
 						status := *shown.Status.DeepCopy()
 						status.Phase = v1.PodRunning
 						status.Conditions[0].Status = v1.ConditionTrue
@@ -235,11 +236,12 @@ func TestTheNodeControllerDoesNotHaveTheLastWord(t *testing.T) {
 					}
 				}
 			})
-			for range 1 + random.IntN(3) {
+			for range 1 + controller.IntN(3) {
 				api.setReady(v1.ConditionFalse)
-				moment()
+				moment(controller)
 			}
 			time.Sleep(time.Second)
+			synctest.Wait()
 			if s := api.pod.Status; s.Phase != v1.PodRunning || s.Conditions[0].Status != v1.ConditionTrue ||
 				len(s.Conditions) != 2 {
 				t.Errorf("seed %d: %+v", seed, s)
