@@ -114,7 +114,7 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 		}
 	}
 	if alarmed || h.inUse() > quota/2 {
-		h.etcd.Server.ForceSnapshot() // so that the next start need not read the whole log
+		h.requestSnapshot() // so that the next start need not read the whole log
 		if err := h.reclaim(ctx); err != nil {
 			return err
 		}
