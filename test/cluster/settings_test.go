@@ -41,7 +41,7 @@ var settings = []setting{
 	{name: "policies", pods: (*table).restrictPods},
 	{name: "more-addresses", nodes: (*table).addAddresses},
 	{name: "no-address", pods: (*table).removeAddress},
-	{name: "foreign-address", nodes: (*table).translateAddress},
+	{name: "foreign-address", nodes: (*table).translateAddress, around: (*table).force},
 	{name: "node-local-dns", nodes: (*table).imitateNodeLocalDNS},
 	{name: "kubeadm-upgrade", alone: (*table).upgradeAddons},
 	{name: "health-checks", nodes: (*table).addHealthChecks, around: (*table).watchHealth},
@@ -159,6 +159,16 @@ func (tb *table) translateAddress(t *testing.T) {
 	netnstest.Run(t, tb.network.Host, "nft", "add chain ip router public { type nat hook prerouting priority -100; }; "+
 		"add rule ip router public ip daddr "+public+" dnat to "+n.Addr)
 	tb.setAddresses(t, n, []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: public}})
+}
+
+// force checks that the switch refuses a cluster in which probes fail with kube-proxy too, and then insists.
+func (tb *table) force(t *testing.T, switchOver func()) {
+	_, err := tb.Outside.Try(commands{tb.Cluster, t, "admin"}.line(tb.switching)...)
+	if err == nil || !strings.Contains(err.Error(), "probes fail already") {
+		t.Fatalf("the switch must refuse because of the probes: %v", err)
+	}
+	tb.switching += " --force"
+	switchOver()
 }
 
 // letControlAnnounce is for settings in which the other node cannot announce addresses, because it lacks one of its own.

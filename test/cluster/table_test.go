@@ -50,6 +50,8 @@ type table struct {
 	pool    string        // the range in which the Ingress gets its address
 	blocked bool          // some probes fail with kube-proxy too, and that is right
 	more    []func(*testing.T) []verify.Result
+	// switching has the arguments of the command that switches to minato.
+	switching string
 	// byChance selects the probes that are left out, because not even kube-proxy gives the same result twice.
 	byChance func(verify.Result) bool
 	// documented selects the differences that docs/migrate/kube-proxy.md lists.
@@ -64,7 +66,8 @@ func testTable(t *testing.T, settings ...setting) {
 			s.layout(&layout)
 		}
 	}
-	tb := &table{Cluster: NewWith(t, layout, "nginx:1.12"), pool: layout.LAN}
+	tb := &table{Cluster: NewWith(t, layout, "nginx:1.12"), pool: layout.LAN,
+		switching: "migrate cluster --switch=proxy,dns"}
 	each := func(step func(setting) func(*table, *testing.T)) {
 		for _, s := range settings {
 			if f := step(s); f != nil {
@@ -95,7 +98,7 @@ func testTable(t *testing.T, settings ...setting) {
 	tb.install(t)
 	tb.compare(t, "with minato beside them")
 
-	switchOver := func() { tb.minato(t, "migrate", "cluster", "--switch=proxy,dns") }
+	switchOver := func() { tb.minato(t, strings.Fields(tb.switching)...) }
 	for _, s := range settings {
 		if inner := switchOver; s.around != nil {
 			switchOver = func() { s.around(tb, t, inner) }
