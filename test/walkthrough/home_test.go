@@ -52,6 +52,11 @@ func (h *home) build(t *testing.T, machine netns.NS, internet netns.NS) {
 	for _, ns := range []netns.NS{machine, h.laptop, h.printer} {
 		netnstest.Run(t, ns, "ip", "route", "replace", "default", "via", homeRouter)
 	}
+	if world.DualStack() {
+		netnstest.Run(t, internet, "ip", "address", "add", "fd00:3::1/64", "dev", "home0", "nodad")
+		netnstest.Run(t, machine, "ip", "address", "add", "fd00:3::33/64", "dev", "eth0", "nodad")
+		netnstest.Run(t, machine, "ip", "route", "replace", "default", "via", "fd00:3::1")
+	}
 }
 
 // startHome brings the machine up as the one node of a cluster.
@@ -138,7 +143,7 @@ func TestAHostNodeFollowsTheMachineToAnotherAddress(t *testing.T) {
 		})
 	}
 	move := func(to string) {
-		for _, line := range []string{"ip address flush dev eth0 scope global", "ip address add " + to + "/24 dev eth0",
+		for _, line := range []string{"ip -4 address flush dev eth0 scope global", "ip address add " + to + "/24 dev eth0",
 			"ip route replace default via " + homeRouter} {
 			netnstest.Run(t, h.w.Host, strings.Fields(line)...)
 		}

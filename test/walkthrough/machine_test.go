@@ -32,7 +32,7 @@ func TestAHostNodeWaitsForTheLANAndReportsAnotherSubnet(t *testing.T) {
 		netnstest.Run(t, machine, "sh", "-ec", "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0")
 	}, "--lb-range", "192.168.3.110-192.168.3.119")
 	w := h.w
-	const lose = "ip address flush dev eth0 scope global"
+	const lose = "ip -4 address flush dev eth0 scope global"
 	const back = lose + "; ip address add " + homeMachine + "/24 dev eth0; ip route replace default via " + homeRouter
 	defer w.Shell("/", back)
 	w.Must(t, "sh", "-ec", "k run web --image=nginx --port=80; k expose pod web --type=LoadBalancer; "+

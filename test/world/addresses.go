@@ -18,6 +18,9 @@ const familyVariable = "MINATO_IP_FAMILY"
 // OverIPv6 reports whether the instances of this run have no IPv4.
 func OverIPv6() bool { return os.Getenv(familyVariable) == "ipv6" }
 
+// DualStack reports whether the instances of this run have both IP families.
+func DualStack() bool { return os.Getenv(familyVariable) == "dual" }
+
 // Addresses are those of an instance with the default ranges, in the IP family that its Services have by default.
 type Addresses struct {
 	Host, API, DNS string             // of the host on the LAN, and of Services kubernetes and kube-dns

@@ -71,7 +71,7 @@ func Start(t testing.TB, c Config) *World {
 		t.Fatal(err)
 	}
 	outside := netnstest.New(t)
-	if OverIPv6() {
+	if OverIPv6() || DualStack() && slices.Contains(c.Up, "--host") { // such a node has the machine's addresses
 		joinOverIPv6(t, outside)
 	}
 	w := &World{
