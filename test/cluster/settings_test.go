@@ -161,7 +161,7 @@ func (tb *table) translateAddress(t *testing.T) {
 	tb.setAddresses(t, n, []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: public}})
 }
 
-// force checks that the switch refuses a cluster in which probes fail with kube-proxy too, and then insists.
+// force expects the switch to fail, because some probes fail with kube-proxy too. Then it switches with --force.
 func (tb *table) force(t *testing.T, switchOver func()) {
 	_, err := tb.Outside.Try(commands{tb.Cluster, t, "admin"}.line(tb.switching)...)
 	if err == nil || !strings.Contains(err.Error(), "probes fail already") {
