@@ -141,7 +141,7 @@ func TestEverySuiteOfTheMakefileIsAmongTheParts(t *testing.T) {
 		}
 	}
 	// `make test` runs the same tests.
-	for _, target := range strings.Fields("test-all test-netns test-walkthrough test-container oracle-ingress stress-ingress") {
+	for _, target := range strings.Fields("test-all test-netns test-container oracle-ingress stress-ingress") {
 		delete(missing, target)
 	}
 	for target, is := range missing {

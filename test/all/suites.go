@@ -41,8 +41,8 @@ func suites(top string) ([]suite, error) {
 	}
 	return []suite{
 		{"everything that CI runs", targets("test")},
-		{"the articles with both IP families, and with IPv6 alone",
-			targets("test-walkthrough-dual", "test-walkthrough-ipv6")},
+		{"all walkthroughs: with IPv4, both IP families and IPv6",
+			targets("test-walkthrough", "test-walkthrough-dual", "test-walkthrough-ipv6")},
 		{"kube-proxy's tests, CoreDNS's answers and h2spec", targets("oracle", "oracle-dns", "oracle-http2")},
 		{"clusters of kubeadm", append(tests("test-cluster", kubeadm), released(tests("test-cluster", updates))...)},
 		{"Kubernetes' conformance specs", each("conformance", "TARGET", "up", "agent")},

@@ -18,6 +18,7 @@ import (
 // TestFamilies does the steps of articles A, B, D and E that name no IPv4 address, on their examples, in instances of
 // IPv6 and of both families. In the latter every Service is first as its file says and then asks for both.
 func TestFamilies(t *testing.T) {
+	long(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		family string

@@ -41,6 +41,7 @@ END`
 
 // What becomes of a Service when a node goes, in each way in which it can, and when it is back.
 func TestNodesFail(t *testing.T) {
+	long(t)
 	w := world.Start(t, world.Config{Images: []string{"nginx"}})
 	if r := w.Shell("/", everywhere); r.Err != nil {
 		t.Fatalf("%v\n%s", r.Err, r.Output())

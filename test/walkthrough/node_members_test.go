@@ -124,6 +124,7 @@ func leavesNothing(t *testing.T, w *world.World, node string, remove func()) {
 }
 
 func TestANodeIsAddedAndAnotherRemovedUnderTraffic(t *testing.T) {
+	long(t)
 	w := world.Start(t, world.Config{Images: []string{"nginx", "busybox"}, Up: []string{"--ip-family", "dual"}})
 	w.Kubectl(t, "create", "namespace", "shop")
 	world.Eventually(t, netTime, func() error { return w.Verb("kubectl", "-n", "shop", "get", "sa", "default").Err })

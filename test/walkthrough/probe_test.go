@@ -59,6 +59,7 @@ func probedObjects() string {
 
 // TestProbe asks the same questions through the instance, and through its API as for any other cluster.
 func TestProbe(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2"}, Images: []string{"busybox", "minato/pause"},
 		IPv4: "a program listens at 127.0.0.1"})

@@ -43,6 +43,7 @@ spec: {policyName: no-host-network, validationActions: [Deny]}
 `
 
 func TestVerify(t *testing.T) {
+	long(t)
 	t.Parallel()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2", "--ip-family", "dual"}, IPv4: "it has both families"})
 	dir := t.TempDir()
