@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A first `make test` spends most of its time on Kubernetes' packages. These tests keep it from compiling them again.
+// Kubernetes' packages take minutes to compile. These tests keep `make test` from compiling them more often.
 
 // script returns the words that one of the scripts prints.
 func script(t *testing.T, name string, args ...string) []string {
