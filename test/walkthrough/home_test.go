@@ -33,6 +33,14 @@ const (
 	homePrinter = "192.168.3.101" // in the range that load balancers get
 )
 
+// loseAddress is a command that takes the machine's IPv4 address away. That of IPv6 stays.
+const loseAddress = "ip -4 address flush dev eth0 scope global"
+
+// moveTo returns the commands that give the machine another address in the LAN.
+func moveTo(address string) string {
+	return loseAddress + "; ip address add " + address + "/24 dev eth0; ip route replace default via " + homeRouter
+}
+
 // build joins the machine to the network, in place of its link to the internet.
 func (h *home) build(t *testing.T, machine netns.NS, internet netns.NS) {
 	plug := netnstest.Namespace(t, "switch")
@@ -142,12 +150,7 @@ func TestAHostNodeFollowsTheMachineToAnotherAddress(t *testing.T) {
 			return nil
 		})
 	}
-	move := func(to string) {
-		for _, line := range []string{"ip -4 address flush dev eth0 scope global", "ip address add " + to + "/24 dev eth0",
-			"ip route replace default via " + homeRouter} {
-			netnstest.Run(t, h.w.Host, strings.Fields(line)...)
-		}
-	}
+	move := func(to string) { netnstest.Run(t, h.w.Host, "sh", "-ec", moveTo(to)) }
 	wantNode(homeMachine)
 	world.Eventually(t, netTime, func() error {
 		if out := h.w.Kubectl(t, "describe", "service", "waits"); !strings.Contains(out,

@@ -192,8 +192,7 @@ func TestTheLANZoneSharesTheMachineWithAResolver(t *testing.T) {
 	awaitDig(t, w.Host, "@172.30.0.1 -p 5300 web.default.home.arpa", web)
 
 	move := func(to string) {
-		netnstest.Run(t, w.Host, "sh", "-ec", "ip -4 address flush dev eth0; ip address add "+to+
-			"/24 dev eth0; ip route replace default via "+homeRouter)
+		netnstest.Run(t, w.Host, "sh", "-ec", moveTo(to))
 		awaitDig(t, h.laptop, "@"+to+" -p 5300 web.default.home.arpa", web)
 	}
 	move("192.168.3.44")

@@ -32,20 +32,19 @@ func TestAHostNodeWaitsForTheLANAndReportsAnotherSubnet(t *testing.T) {
 		netnstest.Run(t, machine, "sh", "-ec", "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0")
 	}, "--lb-range", "192.168.3.110-192.168.3.119")
 	w := h.w
-	const lose = "ip -4 address flush dev eth0 scope global"
-	const back = lose + "; ip address add " + homeMachine + "/24 dev eth0; ip route replace default via " + homeRouter
+	back := moveTo(homeMachine)
 	defer w.Shell("/", back)
 	w.Must(t, "sh", "-ec", "k run web --image=nginx --port=80; k expose pod web --type=LoadBalancer; "+
 		"k create ingress web --rule='/*=web:80'")
 	served := func() error { return h.onLaptop("http://192.168.3.110")().Err }
 	world.Eventually(t, podTime, served)
 
-	w.Must(t, "sh", "-ec", lose)
+	w.Must(t, "sh", "-ec", loseAddress)
 	untilShows(t, w, "minato status || echo", "eth0 has no IPv4 address")
 	w.Must(t, "sh", "-ec", back)
 	world.Eventually(t, podTime, served)
 
-	w.Must(t, "sh", "-ec", lose+"; ip address add 192.168.7.5/24 dev eth0")
+	w.Must(t, "sh", "-ec", loseAddress+"; ip address add 192.168.7.5/24 dev eth0")
 	const outside = "192.168.3.110 is outside the nodes' network 192.168.7.0/24"
 	untilShows(t, w, "k describe service web", outside)
 	untilShows(t, w, `out=$(minato status) || echo "$out"`, outside)
@@ -53,7 +52,7 @@ func TestAHostNodeWaitsForTheLANAndReportsAnotherSubnet(t *testing.T) {
 	untilShows(t, w, "k get ingress web", "192.168.7.5")
 
 	w.Kill(t)
-	w.Must(t, "sh", "-ec", lose)
+	w.Must(t, "sh", "-ec", loseAddress)
 	started := make(chan world.Result, 1)
 	go func() { started <- w.Verb("up", "--detach") }()
 	untilShows(t, w, "minato status", "minato waits for the network")
