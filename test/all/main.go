@@ -12,11 +12,9 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"os/exec"
 	"os/signal"
 	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 )
 
@@ -25,10 +23,6 @@ const (
 	pageFile    = "docs/reference/tested.md"
 	logFolder   = "bin/test-all"
 )
-
-// written are the files that the suites write. A change of them makes no new version.
-var written = []string{resultsFile, pageFile, "docs/reference/conformance.md",
-	"docs/reference/conformance-gateway.yaml"}
 
 func main() {
 	log.SetFlags(0)
@@ -68,21 +62,4 @@ func run(ctx context.Context, only string, list bool) error {
 		return errors.Join(r.list(chosen), r.save())
 	}
 	return r.run(ctx, chosen)
-}
-
-// version names the last commit that has changed anything but the results.
-func version() (string, error) {
-	paths := []string{"--", "."}
-	for _, file := range written {
-		paths = append(paths, ":!"+file)
-	}
-	commit, err := exec.Command("git", append([]string{"log", "-1", "--format=%h", "--abbrev=8"}, paths...)...).Output()
-	changes, errChanges := exec.Command("git", append([]string{"status", "--porcelain"}, paths...)...).Output()
-	if err := errors.Join(err, errChanges); err != nil {
-		return "", fmt.Errorf("ask git for the version: %w", err)
-	}
-	if len(changes) > 0 {
-		return "", fmt.Errorf("a result must name the version that was tested; commit these changes first:\n%s", changes)
-	}
-	return strings.TrimSpace(string(commit)), nil
 }
