@@ -142,7 +142,7 @@ images: ## make the test images from Debian packages
 	go run ./test/images
 
 ##@ Test on other systems and releases
-.PHONY: test-cluster test-vm test-packages test-installs test-upgrade cross test-arm64
+.PHONY: test-cluster test-vm test-packages test-installs test-upgrade cross
 
 test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
@@ -168,9 +168,6 @@ test-upgrade: $(if $(RELEASE),,build) ## move a cluster from an earlier release 
 
 cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without optimization, which takes half the time
 	GOARCH=arm64 go build -gcflags 'all=-N -l -dwarf=false' -ldflags '-s -w' -o /dev/null ./cmd/...
-
-test-arm64: ## run the tests of all message encodings as linux/arm64 programs; needs qemu-user-static
-	@scripts/test-arm64
 
 ##@ Compare with upstream
 .PHONY: conformance conformance-gateway oracle oracle-dns oracle-ingress oracle-http2

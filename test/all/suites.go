@@ -52,7 +52,6 @@ func suites(top string) ([]suite, error) {
 		{"the package, a clone and krew", released(targets("test-packages"))},
 		{"Debian systems, Docker and Podman in QEMU",
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
-		{"encodings on arm64", targets("test-arm64")},
 		{"other projects' charts", targets("test-installs")},
 		{"random changes, kills and power cuts", append(targets("stress"), tests("stress-instance", stresses)...)},
 		{"the race detector for the cluster", targets("test-race")},

@@ -9,9 +9,12 @@ import (
 	"minato/test/vm/guest"
 )
 
+// The kernels of the guests do not count elements; see docs/reference/kernels.md.
+var netlink = guest.Suite{Package: "minato/internal/sys/nfnl", Skip: "TestElementsAreCountedWithoutAList"}
+
 // withoutServices are the tests on the real kernel that need no catch-all element.
 var withoutServices = []guest.Suite{
-	{Package: "minato/internal/sys/nfnl", Skip: "TestElementsAreCountedWithoutAList"}, // see docs/reference/kernels.md
+	netlink,
 	{Package: "minato/internal/dataplane/nftables/rules"},
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
 	{Package: "minato/internal/cluster/kubelet/cgroup"},
@@ -27,7 +30,7 @@ func bootWithSuites(t *testing.T, s guest.System, suites []guest.Suite) *guest.G
 		"minato-agent": released(t, "minato-agent-linux-"+s.Arch)}
 	s.Compile(t, files, suites...)
 	g := guest.Boot(t, s, files)
-	t.Log(g.Run(t, "ln -s /mnt/minato /usr/bin; uname -srm"))
+	t.Log(g.Run(t, "$(command -v sudo) ln -s /mnt/minato /usr/bin; uname -srm"))
 	return g
 }
 
@@ -53,6 +56,20 @@ func TestLinux61(t *testing.T) {
 			"TestAStoppingProxyFinishesItsRequestsOverHTTP3", "TestATakenUDPPortIsReportedAndNotOffered"}},
 		{Package: "minato/internal/loadbalancer/announce/relay"}}, withoutServices...)
 	bootWithSuites(t, guest.Linux61, suites).Test(t, suites...)
+}
+
+// TestArm64 runs the agent, and the packages that lay out messages for the kernel and the network.
+func TestArm64(t *testing.T) {
+	suites := []guest.Suite{netlink}
+	for _, name := range []string{"sys/xtables", "dataplane/nftables", "dataplane/nftables/assign",
+		"dataplane/nftables/rules", "dataplane/nftables/kernel", "loadbalancer/announce/lan",
+		"loadbalancer/announce/heartbeat", "dns", "dns/batch", "dns/server", "inspect/flows"} {
+		suites = append(suites, guest.Suite{Package: "minato/internal/" + name})
+	}
+	m := machine{bootWithSuites(t, guest.Debian12Arm, suites)}
+	m.Test(t, suites...)
+	m.serveOutside(t)
+	t.Run("minato-agent", func(t *testing.T) { runAgent(t, m) })
 }
 
 func TestMissingModules(t *testing.T) {

@@ -51,19 +51,24 @@ type Suite struct {
 	Skip    string   // a pattern, as for go test
 }
 
-func (s Suite) name() string { return path.Base(s.Package) }
+// name is also the suite's folder in /mnt.
+func (s Suite) name() string {
+	return strings.ReplaceAll(strings.TrimPrefix(s.Package, "minato/"), "/", "-")
+}
 
-// Compile adds the programs of suites to the files for Boot.
+// Compile adds the programs of suites, and their testdata, to the files for Boot.
 func (s System) Compile(t *testing.T, files map[string]string, suites ...Suite) {
 	t.Helper()
 	for _, suite := range suites {
-		file := filepath.Join(t.TempDir(), "test")
-		onHost(t, "env", "GOARCH="+s.Arch, "CGO_ENABLED=0", "go", "test", "-vet=off", "-c", "-o", file, suite.Package)
-		files[suite.name()+".test"] = file
+		dir := t.TempDir()
+		onHost(t, "env", "GOARCH="+s.Arch, "CGO_ENABLED=0", "go", "test", "-vet=off", "-c", "-o", dir+"/test", suite.Package)
+		onHost(t, "sh", "-ec", `cd "$(go list -f {{.Dir}} "$0")"; [ ! -d testdata ] || cp -r testdata "$1"`,
+			suite.Package, dir)
+		files[suite.name()] = dir
 	}
 }
 
-// Test runs compiled suites as subtests, in a guest whose user is root. A skipped or a missing test is a failure.
+// Test runs compiled suites as subtests, and as root. A skipped or a missing test is a failure.
 func (g *Guest) Test(t *testing.T, suites ...Suite) {
 	t.Helper()
 	for _, s := range suites {
@@ -75,8 +80,8 @@ func (g *Guest) Test(t *testing.T, suites ...Suite) {
 			for _, name := range s.Tests {
 				passed = append(passed, "--- PASS: "+name+" ")
 			}
-			out := g.Run(t, fmt.Sprintf("/mnt/%s.test -test.v -test.run '%s' -test.skip '%s'", s.name(), chosen, s.Skip),
-				passed...)
+			out := g.Run(t, fmt.Sprintf("cd /mnt/%s; $(command -v sudo) ./test -test.v -test.run '%s' -test.skip '%s'",
+				s.name(), chosen, s.Skip), passed...)
 			if strings.Contains(out, "--- SKIP") {
 				t.Errorf("tests were skipped:\n%s", out)
 			}

@@ -49,7 +49,7 @@ type Guest struct {
 	login      *ssh.Client // nil: logged out
 }
 
-// Boot starts a fresh machine. It has copies of the files in /mnt, under the names that are the keys of the map.
+// Boot starts a fresh machine. It has copies of files and folders in /mnt, under their keys in the map.
 func Boot(t *testing.T, s System, files map[string]string) *Guest {
 	t.Helper()
 	g := &Guest{System: s, LAN: netnstest.Namespace(t, "lan"), dir: t.TempDir()}
@@ -58,9 +58,11 @@ func Boot(t *testing.T, s System, files map[string]string) *Guest {
 		t.Fatal(err)
 	}
 	run := func(argv ...string) { netnstest.Run(t, g.LAN, argv...) }
+	run("mkdir", g.path("files"))
 	for name, file := range files {
-		run("install", "-D", file, g.path("files/"+name))
+		run("cp", "-rL", file, g.path("files/"+name))
 	}
+	run("chmod", "-R", "755", g.path("files"))
 	run("mkfs.ext4", "-q", "-O", "^has_journal", "-d", g.path("files"), g.path("mnt"), "2G")
 	run("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", filepath.Join(g.built, "disk"), g.path("disk"))
 	run("ip", "tuntap", "add", "lan0", "mode", "tap")
