@@ -60,10 +60,11 @@ func TestLinux61(t *testing.T) {
 
 // TestArm64 runs the agent, and the packages that lay out messages for the kernel and the network.
 func TestArm64(t *testing.T) {
-	suites := []guest.Suite{netlink}
+	suites := []guest.Suite{netlink,
+		{Package: "minato/internal/dns", Skip: "TestDocumentedExample"}} // the guest has no docs
 	for _, name := range []string{"sys/xtables", "dataplane/nftables", "dataplane/nftables/assign",
 		"dataplane/nftables/rules", "dataplane/nftables/kernel", "loadbalancer/announce/lan",
-		"loadbalancer/announce/heartbeat", "dns", "dns/batch", "dns/server", "inspect/flows"} {
+		"loadbalancer/announce/heartbeat", "dns/batch", "dns/server", "inspect/flows"} {
 		suites = append(suites, guest.Suite{Package: "minato/internal/" + name})
 	}
 	m := machine{bootWithSuites(t, guest.Debian12Arm, suites)}
