@@ -171,7 +171,7 @@ func TestAProcessIsNotReplacedWhileItsSuccessorCouldNotStart(t *testing.T) {
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	netnstest.Run(t, w.Host, "ip", "link", "add", "vpn", "type", "veth", "peer", "name", "far")
 	netnstest.Run(t, w.Host, "ip", "link", "set", "vpn", "up")
-	netnstest.Run(t, w.Host, "ip", "address", "add", "172.30.0.99/32", "dev", "vpn") // in the network of the nodes
+	netnstest.Run(t, w.Host, "ip", "address", "add", world.Default().Node(9), "dev", "vpn")
 	if r := w.Verb("up", "--replace", "--detach"); r.Code() != 1 ||
 		!strings.Contains(r.Stderr, "; the running process continues") {
 		t.Errorf("%v\n%s", r.Err, r.Output())

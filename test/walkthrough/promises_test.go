@@ -16,7 +16,7 @@ import (
 // The exit codes that need a running instance; internal/cli has the others.
 func TestPromisesOfExitCodes(t *testing.T) {
 	t.Parallel()
-	w, today := world.Start(t, world.Config{Up: []string{"--nodes", "1"}}), promises.Set{}
+	w, today := world.Start(t, world.Config{Up: []string{"--nodes", "1"}, IPv4: lessonsNeedIPv4}), promises.Set{}
 	// add takes the code only if the command has printed its result, because any error also ends with 1.
 	add := func(subject, prints string, r world.Result) {
 		t.Helper()

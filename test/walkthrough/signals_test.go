@@ -140,7 +140,7 @@ func TestSignalsEndEveryCommand(t *testing.T) {
 // Verbs that only look are ended by the signal itself, and those that clean up say by their exit status that they were.
 func TestSignalsEndEveryVerb(t *testing.T) {
 	t.Parallel()
-	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
+	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}, IPv4: lessonsNeedIPv4})
 	for _, c := range []struct {
 		line, until string
 		cleansUp    bool
