@@ -140,26 +140,22 @@ func TestSignalsEndEveryCommand(t *testing.T) {
 // Verbs that only look are ended by the signal itself, and those that clean up say by their exit status that they were.
 func TestSignalsEndEveryVerb(t *testing.T) {
 	t.Parallel()
-	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}, IPv4: lessonsNeedIPv4})
-	for _, c := range []struct {
-		line, until string
-		cleansUp    bool
-	}{
-		{"dashboard --url", "http://", false},
-		{"flows --watch", "SERVICE", false},
-		{"status --watch", "nftables", false},
-		{"node exec node1 -- sh -c 'echo begun; exec sleep 1000'", "begun", false},
-		{"tutorial 1 --yes", "kubectl", true},
-	} {
+	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
+	ends := func(t *testing.T, line, until string, cleansUp bool) {
 		for signal, status := range map[syscall.Signal]string{syscall.SIGINT: "exit status 130",
 			syscall.SIGTERM: "exit status 143"} {
-			argv := append([]string{w.Minato, "--name", w.Name, "--state-dir", w.StateDir}, words(c.line)...)
+			argv := append([]string{w.Minato, "--name", w.Name, "--state-dir", w.StateDir}, words(line)...)
 			want := "signal: " + signal.String()
-			if how := signalled(t, w, argv, c.until, signal); how != want && (!c.cleansUp || how != status) {
-				t.Errorf("%s after %v: %s", c.line, signal, how)
+			if how := signalled(t, w, argv, until, signal); how != want && (!cleansUp || how != status) {
+				t.Errorf("%s after %v: %s", line, signal, how)
 			}
 		}
 	}
+	ends(t, "dashboard --url", "http://", false)
+	ends(t, "flows --watch", "SERVICE", false)
+	ends(t, "status --watch", "nftables", false)
+	ends(t, "node exec node1 -- sh -c 'echo begun; exec sleep 1000'", "begun", false)
+	t.Run("tutorial", withIPv4(func(t *testing.T) { ends(t, "tutorial 1 --yes", "kubectl", true) }))
 }
 
 // The systemd unit relies on the exit status after SIGTERM.
