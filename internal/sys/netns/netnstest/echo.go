@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -95,8 +96,12 @@ func AskBriefly(ns netns.NS, network, address string) (Answer, error) {
 func ask(ns netns.NS, network, address string, within time.Duration) (Answer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	c, err := ns.DialContext(ctx, network, address)
-	if err != nil {
+	var dialer net.Dialer
+	if network == "udp" {
+		dialer.LocalAddr = &net.UDPAddr{Port: nextPort()}
+	}
+	var c net.Conn
+	if err := ns.Do(func() (err error) { c, err = dialer.DialContext(ctx, network, address); return err }); err != nil {
 		return Answer{}, err
 	}
 	defer c.Close()
@@ -107,6 +112,15 @@ func ask(ns netns.NS, network, address string, within time.Duration) (Answer, er
 		}
 	}
 	return read(c)
+}
+
+var datagrams atomic.Uint32
+
+// nextPort returns the ports above the kernel's ephemeral ones in turn. The kernel chooses at random, and a datagram
+// with the port of an earlier one belongs to its flow, and goes where that one went.
+func nextPort() int {
+	const first = 61000
+	return first + int(datagrams.Add(1)%(1<<16-first))
 }
 
 func read(c net.Conn) (Answer, error) {

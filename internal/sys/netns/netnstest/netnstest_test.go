@@ -3,6 +3,7 @@
 package netnstest
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
 	"testing"
@@ -26,6 +27,32 @@ func TestAskReportsARefusal(t *testing.T) {
 	w := New(t)
 	if a, err := Ask(w.Host, "tcp", InternetAddr+":9"); err == nil {
 		t.Errorf("a port without a server answered %v", a)
+	}
+}
+
+func TestEachQuestionOverUDPIsANewFlow(t *testing.T) {
+	ns := Namespace(t, "x")
+	server, err := ns.ListenPacket(t.Context(), "udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	go func() { // its name is the client's address and port
+		for buf := make([]byte, 64); ; {
+			_, peer, err := server.ReadFrom(buf)
+			if err != nil {
+				return
+			}
+			server.WriteTo(fmt.Appendf(nil, "%s %s", peer, peer), peer)
+		}
+	}()
+	seen := map[string]bool{}
+	for range 1000 { // the kernel would repeat about 18 ports
+		from := MustAsk(t, ns, "udp", server.LocalAddr().String()).Name
+		if seen[from] {
+			t.Fatalf("two questions came from %s", from)
+		}
+		seen[from] = true
 	}
 }
 
