@@ -98,6 +98,7 @@ func TestSystemsWorkAsInOtherClusters(t *testing.T) {
 	w := world.Start(t, world.Config{Images: []string{"nginx"}, IPv4: "MetalLB's pool has addresses of IPv4"})
 	for _, s := range systems {
 		t.Run(s.module, func(t *testing.T) {
+			command(t, "go", "mod", "download", s.module) // a module without a program has no folder yet
 			dir, version, _ := strings.Cut(command(t, "go", "list", "-m", "-f", "{{.Dir}} {{.Version}}", s.module), " ")
 			texts := strings.NewReplacer("DIR", dir, "VERSION", strings.TrimPrefix(version, "v"))
 			for _, i := range s.images {
