@@ -172,7 +172,7 @@ cross: $(CNI) $(CRDS) ## check that the programs build for linux/arm64; without 
 ##@ Compare with upstream
 .PHONY: conformance conformance-gateway oracle oracle-dns oracle-ingress oracle-http2
 
-conformance: build ## run upstream's conformance specs and write docs/reference/conformance.md (hours); TARGET=up or agent, FOCUS=regex, SKIP=regex
+conformance: build ## run upstream's conformance specs and write docs/reference/conformance.md (40 minutes); TARGET=up or agent, FOCUS=regex, SKIP=regex
 	@scripts/setup cluster
 	cd test/cluster && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) go test -count=1 -v -timeout 0 \
 		-run 'TestConformance/$(TARGET)' . -args -reports $(CURDIR)/bin/conformance -focus '$(FOCUS)' -skip '$(SKIP)'

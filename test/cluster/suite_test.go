@@ -48,7 +48,7 @@ func installContainerd(t *testing.T, dir string) {
 // the specs ran: test/conformance reads the reports.
 func TestConformance(t *testing.T) {
 	if *reports == "" {
-		t.Skip("takes hours; start it with `make conformance`")
+		t.Skip("takes 40 minutes; start it with `make conformance`")
 	}
 	build(t, "build", append(suitePrograms, "tool")...)
 	bin := build(t, "test", "-c", "-vet=off", "k8s.io/kubernetes/test/e2e")

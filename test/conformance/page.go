@@ -25,7 +25,7 @@ certification:
   or later. It fails with version 1.6, which Debian 12 has.
 - A DaemonSet of idle pods stands in for the system pods for which the specs of the scheduler wait.
 
-` + "`make conformance`" + ` runs the specs, which takes hours, and writes this page from one whole run for each column.
+` + "`make conformance`" + ` runs the specs in 40 minutes, and writes this page from one whole run for each column.
 ` + "`FOCUS=REGEX`" + ` runs only some specs, and never changes the table.
 
 `
