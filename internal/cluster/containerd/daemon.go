@@ -70,6 +70,11 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		pid = 0
 	}
 	start, adopted := time.Now(), pid != 0
+	if !adopted {
+		if err := f.removeDownloads(); err != nil { // other images can still be pulled
+			cfg.Log.Warn("removing unfinished downloads failed", "error", err)
+		}
+	}
 	supervising, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var ended <-chan struct{}
 	if adopted {

@@ -76,7 +76,7 @@ func (s snapshot) remove(ctx context.Context, name string) error {
 	return ignoreNotFound(err)
 }
 
-// ignoreNotFound is for calls about snapshots, which containerd's garbage collector can remove at any time.
+// ignoreNotFound is for calls about snapshots and blobs, which containerd's garbage collector can remove at any time.
 func ignoreNotFound(err error) error {
 	if status.Code(err) == codes.NotFound {
 		return nil

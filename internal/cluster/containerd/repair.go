@@ -224,9 +224,9 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 func (d *Daemon) repair(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveDamaged does the rest
 	defer cancel()
-	results := d.removeBrokenResults(ctx)
+	results, blobs := d.removeBrokenResults(ctx), d.forgetLostBlobs(ctx)
 	_, err := d.RemoveDamaged(ctx, nil)
-	if err := errors.Join(results, err); err != nil {
+	if err := errors.Join(results, blobs, err); err != nil {
 		d.cfg.Log.Warn("looking for the damage of a power cut failed", "error", err)
 	}
 }
