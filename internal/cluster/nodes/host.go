@@ -92,7 +92,13 @@ func (h *host) join(ctx context.Context, l *lan) error {
 			}
 		}
 	}
-	return h.setAddresses(link, addrs)
+	if err := h.setAddresses(link, addrs); err != nil {
+		return err
+	}
+	for _, b := range h.borders {
+		err = errors.Join(err, h.restoreConnected(link, netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits())))
+	}
+	return err
 }
 
 // setOwnRoutes sets the routes of the borders.

@@ -32,7 +32,7 @@ func (n *Network) steps() []step {
 		{"the tables of the host", rulesetChanged, repairs(n.host.repairTables)},
 		{"the hostPorts of pods", rulesetChanged, repairs(n.repairPorts)},
 		{"the rules in iptables", rulesetChanged, repairs(n.host.firewall().repair)},
-		{"the link to the nodes", linksChanged | addressesChanged, n.repairLink},
+		{"the link to the nodes", routing, n.repairLink},
 		{"the routes of the host", routing, repairs(n.repairRoutes)},
 		{"the policy rules of the host", policyChanged, repairs(n.host.repairPolicy)},
 		{"the ranges of the cluster", routing | policyChanged, n.Overlaps},

@@ -49,6 +49,7 @@ func TestKeepRepairsTheWayOut(t *testing.T) {
 		"uplink":                   "sysctl net.ipv4.conf.wan0.forwarding=0",
 		"uplink, beside 192.0.2.1": "ip address add 192.0.2.1/32 dev lo; sysctl net.ipv4.conf.wan0.forwarding=0",
 		"link":                     "ip link delete LINK",
+		"route to the link":        "ip route flush dev LINK",
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -66,6 +67,24 @@ func TestKeepRepairsTheWayOut(t *testing.T) {
 			})
 			netnstest.MustAsk(t, p.NS, "tcp", netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443").Addr.String())
 		})
+	}
+}
+
+func TestTheRoutesToTheNodesComeBackAsTheKernelMadeThem(t *testing.T) {
+	w := netnstest.New(t)
+	c := dual(t, w, config(t, w, 1))
+	n := up(t, c)
+	ip := func(verb string) string {
+		return netnstest.Run(t, w.Host, "sh", "-ec",
+			`ip route $0 dev $1 root 172.30.0.0/16; ip -6 route $0 dev $1 root fd00::/8`, verb, HostLink(c.Name))
+	}
+	want := ip("show")
+	ip("flush")
+	for range 2 {
+		n.reconcile(t.Context(), routesChanged)
+		if got := ip("show"); got != want || strings.Count(got, "\n") != 2 || len(n.Findings()) > 0 {
+			t.Fatalf("the routes are\n%swant\n%sfindings: %v", got, want, n.Findings())
+		}
 	}
 }
 

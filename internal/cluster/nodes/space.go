@@ -196,6 +196,20 @@ func (s *space) addresses(l netlink.Link) (all []netip.Prefix, err error) {
 	return all, nil
 }
 
+// restoreConnected adds the route that the kernel adds only once, together with an address. It is equal to the
+// kernel's, so that it is refused as a duplicate if that is still there.
+func (s *space) restoreConnected(l netlink.Link, addr netip.Prefix) error {
+	r := netlink.Route{Dst: ipNet(addr.Masked()), LinkIndex: l.Attrs().Index, Protocol: unix.RTPROT_KERNEL,
+		Priority: connectedMetric6}
+	if addr.Addr().Is4() {
+		r.Src, r.Scope, r.Priority = addr.Addr().AsSlice(), netlink.SCOPE_LINK, 0
+	}
+	if err := s.RouteAppend(&r); err != nil && !errors.Is(err, unix.EEXIST) {
+		return fmt.Errorf("add the route to %s on %s in %s: %w", addr.Masked(), l.Attrs().Name, s.ns, err)
+	}
+	return nil
+}
+
 // setRoutes adds the wanted routes. It deletes those of our other routes for which belongs returns true.
 func (s *space) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bool) error {
 	have, err := s.routes()
@@ -238,8 +252,11 @@ func (s *space) routesBy(filter *netlink.Route, mask uint64) (all []netlink.Rout
 	return all, nil
 }
 
-// defaultMetric6 is the metric that the kernel gives to IPv6 routes without one (IP6_RT_PRIO_USER).
-const defaultMetric6 = 1024
+// The metrics that the kernel gives to IPv6 routes.
+const (
+	defaultMetric6   = 1024 // to those without one (IP6_RT_PRIO_USER)
+	connectedMetric6 = 256  // to those of addresses (IP6_RT_PRIO_ADDRCONF)
+)
 
 // route turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it with
 // existing routes.

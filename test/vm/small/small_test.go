@@ -23,7 +23,8 @@ var suites = []guest.Suite{
 		Tests: []string{"TestEveryKindOfRuleInBothFamilies", "TestAssociationsOfSCTP"}},
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
 	{Package: "minato/internal/cluster/nodes",
-		Tests: []string{"TestAFirewallThatDropsLetsThroughWhatServicesOfAHostNodeSend"}},
+		Tests: []string{"TestAFirewallThatDropsLetsThroughWhatServicesOfAHostNodeSend",
+			"TestTheRoutesToTheNodesComeBackAsTheKernelMadeThem"}},
 }
 
 const web = `
