@@ -76,7 +76,8 @@ func TestTheRoutesToTheNodesComeBackAsTheKernelMadeThem(t *testing.T) {
 	n := up(t, c)
 	ip := func(verb string) string {
 		return netnstest.Run(t, w.Host, "sh", "-ec",
-			`ip route $0 dev $1 root 172.30.0.0/16; ip -6 route $0 dev $1 root fd00::/8`, verb, HostLink(c.Name))
+			`ip route $0 dev $1 exact 172.30.0.0/24; ip -6 route $0 dev $1 exact fd00:172:30::/64`,
+			verb, HostLink(c.Name))
 	}
 	want := ip("show")
 	ip("flush")
