@@ -15,7 +15,7 @@ import (
 	"github.com/containerd/containerd/api/services/content/v1"
 )
 
-// A pull downloads an image as blobs. What a power cut leaves of them can make each later pull of the image fail.
+// A pull downloads an image as blobs. If a power cut damages one, each later pull of the image can fail.
 
 func (f files) content(path ...string) string {
 	return filepath.Join(f.root, "io.containerd.content.v1.content", filepath.Join(path...))

@@ -56,6 +56,9 @@ func newBorders(c Config) (all []border) {
 	return all
 }
 
+// hostPrefix returns the address of the host's link into the LAN.
+func (b border) hostPrefix() netip.Prefix { return netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits()) }
+
 // passage describes traffic that may pass. Empty fields match everything.
 type passage struct {
 	in, out  string

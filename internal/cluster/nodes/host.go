@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"net/netip"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -83,7 +82,7 @@ func (h *host) join(ctx context.Context, l *lan) error {
 		return err
 	}
 	for _, b := range h.borders {
-		if own := netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits()); !slices.Contains(addrs, own) {
+		if own := b.hostPrefix(); !slices.Contains(addrs, own) {
 			addrs = append(addrs, own)
 		}
 		if b.ipv6() {
@@ -96,7 +95,7 @@ func (h *host) join(ctx context.Context, l *lan) error {
 		return err
 	}
 	for _, b := range h.borders {
-		err = errors.Join(err, h.restoreConnected(link, netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits())))
+		err = errors.Join(err, h.restoreConnected(link, b.hostPrefix()))
 	}
 	return err
 }
