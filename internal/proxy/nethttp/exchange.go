@@ -123,6 +123,10 @@ func (x *exchange) Inform(status int, h message.Header) {
 	final := maps.Clone(header) // has "Connection: close" while the server stops
 	clear(header)
 	copyHeader(header, h)
+	if x.request.Protocol == "HTTP/2.0" {
+		// After a reset, WriteHeader returns while another goroutine reads the map. With this key, that one gets a copy.
+		header["Content-Length"] = nil
+	}
 	x.mayStall() // in HTTP/3, flow control also holds back a head
 	x.stall.begin()
 	x.w.WriteHeader(status)
@@ -193,7 +197,6 @@ var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
 // copyBody flushes before it has to wait. So a short response takes one write, and no byte is held back.
 func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 	block := blocks.Get().(*[blockSize]byte)
-	defer blocks.Put(block)
 	for err == nil {
 		if !from.Ready() {
 			if err := x.flush(); err != nil {
@@ -203,11 +206,12 @@ func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 		var n int
 		if n, err = from.Read(block[:]); n > 0 {
 			if err := x.write(block[:n], sent); err != nil {
-				return sent, err
+				return sent, err // HTTP/2 may still send from the block, so no other response must get it
 			}
 			sent += int64(n)
 		}
 	}
+	blocks.Put(block)
 	if err != io.EOF {
 		_ = x.flush() // the client may have what has come
 		return sent, err
