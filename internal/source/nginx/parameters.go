@@ -191,7 +191,8 @@ func meantKey(keys, key string) string {
 }
 
 // guardKeys may protect too, but ReadConfigMap does not count them as Protecting.
-const guardKeys = "main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist"
+const guardKeys = "main-snippet stream-snippet modsecurity-snippet configuration-snippet " +
+	"annotation-value-word-blocklist"
 
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
@@ -211,10 +212,11 @@ func looksProtecting(key, value string) bool {
 		value = "true"
 	}
 	switch {
-	case value == "", listed("ssl-redirect ssl-buffer-size", key), strings.HasPrefix(key, "ssl-session-"):
+	case value == "", listed("ssl-redirect ssl-buffer-size "+allowSnippets, key), strings.HasPrefix(key, "ssl-session-"):
 		return false
 	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.Contains(key, "-source-range"),
-		strings.HasPrefix(key, "block-"), listed(TrustKeys, key), listed(guardKeys, key):
+		strings.HasPrefix(key, "block-"), strings.HasPrefix(strings.TrimPrefix(key, "global-"), "auth-"),
+		strings.Contains(key, "snippet"), listed(TrustKeys, key), listed(guardKeys, key):
 		return true
 	}
 	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0
