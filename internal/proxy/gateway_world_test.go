@@ -24,7 +24,7 @@ type site struct {
 	builder *source.Builder
 }
 
-func startSite(t *testing.T, change func(*Config)) *site {
+func startSite(t testing.TB, change func(*Config)) *site {
 	t.Helper()
 	return &site{start(t, change), source.NewBuilder()}
 }
@@ -75,7 +75,7 @@ func startRoutes(t *testing.T, rules string, others ...string) *site {
 func at(port uint16) string { return netip.AddrPortFrom(loopback, port).String() }
 
 // takeTarget listens at a free target port.
-func takeTarget(t *testing.T) (net.Listener, uint16) {
+func takeTarget(t testing.TB) (net.Listener, uint16) {
 	t.Helper()
 	for range 100 {
 		port := uint16(model.FirstTargetPort + rand.IntN(model.LastTargetPort-model.FirstTargetPort))
@@ -88,7 +88,7 @@ func takeTarget(t *testing.T) (net.Listener, uint16) {
 	return nil, 0
 }
 
-func freeTarget(t *testing.T) uint16 {
+func freeTarget(t testing.TB) uint16 {
 	t.Helper()
 	l, port := takeTarget(t)
 	l.Close()

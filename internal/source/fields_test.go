@@ -3,6 +3,7 @@ package source_test
 import (
 	"encoding/json"
 	"io"
+	"net/url"
 	"strings"
 	"sync"
 	"testing"
@@ -46,6 +47,11 @@ func planAll(t *testing.T, snapshots ...*model.Snapshot) {
 		for _, host := range []string{"shop.test", "www.shop.test", "other.test"} {
 			for _, path := range []string{"/", "/admin", "/admin/a%2Fb"} {
 				_ = routes.Explain(host, path, true).String()
+				for g := range routes.Gateways() {
+					for _, l := range g.Listeners {
+						routes.ExplainGateway(g, l, &url.URL{Scheme: "http", Host: host, Path: path}, false)
+					}
+				}
 			}
 		}
 		for i := range s.Ingresses() {

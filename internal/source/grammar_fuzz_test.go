@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -23,12 +24,12 @@ import (
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
 
-// survive reads and plans a cluster in which objects come, change and go.
-func survive(t *testing.T, c *choices, objects func() []fields) {
+// survive reads and plans a cluster in which objects come, change and go. The flags are those of ingress-nginx.
+func survive(t *testing.T, c *choices, objects func() []fields, flags ...string) {
 	b := source.NewBuilder()
 	b.Update(func(b *source.Batch) {
 		b.Policy.ShareHosts, b.Policy.SSLPassthrough = pick(c, false, true), pick(c, false, true)
-		b.Policy.TakeOverClass = "nginx"
+		b.Policy.TakeOverClass, b.Policy.TakeOverFlags = "nginx", strings.Join(flags, "\n")
 		b.Policy.DefaultCertificate = pick(c, model.ObjectName{}, web("cert"))
 	})
 	var snapshots []*model.Snapshot
@@ -65,7 +66,9 @@ func settingNames(f *testing.F) (names []string) {
 }
 
 // symbols has the kind of value that suits a name with a certain part. The first row counts.
-var symbols = [][2]string{{"snippet", "snippet"}, {"-range", "cidrs"}, {"list", "cidrs"}, {"cidrs", "cidrs"},
+var symbols = [][2]string{{"use-", "bool"}, {"enable-", "bool"}, {"http-snippet", "maps"}, {"snippet", "snippet"},
+	{"-range", "cidrs"}, {"list", "cidrs"}, {"cidr", "cidrs"}, {"ciphers", "ciphers"}, {"protocols", "protocols"},
+	{"log-format", "argument"}, {"buckets", "words"}, {"level", "number"}, {"alive", "number"},
 	{"-url", "url"}, {"signin", "url"}, {"target", "target"}, {"l-redirect", "target"}, {"t-redirect", "target"},
 	{"block-", "blocked"}, {"locations", "path"},
 	{"root", "path"}, {"alias", "hosts"}, {"origin", "url"}, {"pattern", "regex"}, {"size", "size"},
@@ -139,10 +142,18 @@ func FuzzConfigMapOfIngressNginx(f *testing.F) {
 		}
 	}
 	fuzz(f, func(t *testing.T, c *choices) {
+		flags := []string{"--tcp-services-configmap=default/streams", "--udp-services-configmap=default/streams"}
+		more := someSettings(c, names)
+		for _, name := range slices.Sorted(maps.Keys(more)) {
+			flags = append(flags, "--"+name+"="+more[name])
+		}
 		survive(t, c, func() []fields {
-			return []fields{configMapFields(pick(c, "ingress-nginx", "ingress-nginx", "other"), "ingress-nginx-controller",
-				someSettings(c, keys)), ingressFields(c, "a", pick(c, features...), someSettings(c, names))}
-		})
+			data := someSettings(c, names)
+			maps.Copy(data, someSettings(c, keys))
+			return []fields{configMapFields(pick(c, "ingress-nginx", "ingress-nginx", "other"), "ingress-nginx-controller", data),
+				configMapFields("default", "streams", map[string]string{c.text("number"): c.text("stream")}),
+				ingressFields(c, "a", pick(c, features...), someSettings(c, names))}
+		}, flags...)
 	})
 }
 
@@ -152,7 +163,10 @@ func FuzzSnippets(f *testing.F) {
 			return map[string]string{pick(c, "configuration", "server", "auth") + "-snippet": c.text("snippet")}
 		}
 		survive(t, c, func() []fields {
-			return []fields{ingressFields(c, "a", pick(c, features...), snippet(), snippet()), ingressFields(c, "b", snippet())}
+			class := map[string]string{"allow-snippet-annotations": pick(c, "true", "true", "false"),
+				"http-snippet": pick(c, "", c.text("maps"))}
+			return []fields{ingressFields(c, "a", pick(c, features...), snippet(), snippet()), ingressFields(c, "b", snippet()),
+				configMapFields("ingress-nginx", "ingress-nginx-controller", class)}
 		})
 	})
 }

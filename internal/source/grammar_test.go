@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Random bytes rarely get past the first check of a reader. So the fuzzers of grammar_fuzz_test.go use their bytes as
+// Random bytes rarely get past the first check of a reader. So the fuzzers of this package use their bytes as
 // choices in a grammar, and then damage some of the results a little.
 
 // grammar has the alternatives of each symbol, separated by " | ". <name> stands for another symbol. The first
@@ -37,15 +37,35 @@ var grammar = map[string]string{
 	"url":    "http://<host>/<text> | https://<host>:<number><path> | <var>://<var><text> | http://$host? | http://",
 
 	"snippet": "<directive> | <directive>\n<snippet> | <directive> <snippet> | # <word>\n<snippet> | <block><snippet>",
-	"block":   "location <path> { <snippet> } | if (<var> ~ <argument>) {\n<snippet>\n} | location {} | { | }",
+	"block": "location <path> { <snippet> } | if (<var> <operator> <argument>) {\n<snippet>\n} | location {} | { | } | " +
+		"location <operator> <path> { <snippet> } | if (<var>) { <snippet> } | access_by_lua_block { <argument> } | " +
+		"location /admin { proxy_pass <server>; <directive> }",
+	"operator": "~ | = | ~* | != | !~ | ^~ | -f",
+	"server":   "http://web.default.svc | https://<host>:<number><path> | <url>",
+	"maps": "map <var> $user { <entries> } | geo $user { <ranges> } | geo <var> <var> { <ranges> } | <maps>\n<maps> | " +
+		"map <argument> <var> { <entries> } | upstream web { server <host>; } | <snippet>",
+	"entries": "default <argument>; | <entries> <entries> | ~<regex> <argument>; | ~*<regex> <var>; | hostnames; | " +
+		"<host> <argument>; | <argument>; | ",
+	"ranges": "default <word>; | <ranges> <ranges> | <range> <argument>; | ranges; | delete <cidr>; | ",
 	"directive": "return <number>; | return <number> <argument>; | return <url>; | add_header <word> <argument>; | " +
 		"add_header <word> <argument> always; | more_set_headers \"<word>: <text>\"; | more_clear_headers <argument>; | " +
 		"proxy_set_header <word> <argument>; | proxy_set_header Host <argument>; | auth_request_set <var> <argument>; | " +
 		"auth_request_set $user $upstream_http_x_user; | deny all; | allow <cidr>; | expires <number>; | " +
-		"rewrite <regex> <target>; | return; | ; | \"\" <argument>;",
+		"rewrite <regex> <target>; | return; | ; | \"\" <argument>; | rewrite <regex> <target> <flag>; | break; | " +
+		"set $user <argument>; | set <var> <argument>; | proxy_pass <server>; | sub_filter <argument> <argument>; | " +
+		"sub_filter_once <bool>; | error_page <number> =<number> <url>; | proxy_read_timeout <duration>; | " +
+		"more_set_headers -s <number> -t <word> <argument>; | more_set_input_headers \"<word>: <text>\"; | " +
+		"client_max_body_size <size>; | expires <duration>; | satisfy any; | <bare>; | <bare> <argument>;",
+	"flag": "last | break | redirect | permanent | <word>",
+	"bare": "allow | set | rewrite | proxy_pass | proxy_redirect | proxy_ssl_name | proxy_hide_header | error_page | " +
+		"sub_filter | sub_filter_types | default_type | expires | add_header | if | location | map | geo",
 	"argument": "<text> | \"<text>\" | '<text>' | \"\" | \"a\\\"b\" | <url> | <argument> <argument>",
 
 	"blocked": "~*<regex> | ~<regex> | <argument> | \"~<regex>\" | <blocked>,<blocked>",
+
+	"ciphers":   "AES128 | HIGH | ECDHE-RSA-AES128-GCM-SHA256 | <ciphers>:<ciphers> | !<ciphers> | <ciphers>+<ciphers> | <word>",
+	"protocols": "TLSv1.3 | TLSv1.2 | TLSv1 | <protocols> <protocols> | <word>",
+	"stream":    "default/web:80 | <name>:<number> | <name>:<word> | <stream>:PROXY | <stream>:",
 
 	"value": "<word> | <bool> | <number> | <size> | <cidrs> | <hosts> | <words> | <name> | <target> | <regex> | " +
 		"<snippet> | basic | auth-map | any | cookie | GRPC | HTTPS | GET | Lax",

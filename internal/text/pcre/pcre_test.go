@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"minato/internal/text/regexsize"
 )
 
 func TestGroups(t *testing.T) {
@@ -57,4 +59,23 @@ func TestASearchHasALimit(t *testing.T) {
 	if groups, err := r.Groups(strings.Repeat("a", 200) + "!"); !errors.Is(err, ErrLimit) {
 		t.Errorf("%q, %v", groups, err)
 	}
+}
+
+// FuzzGroups: a match has one text for each group, because callers take them by their numbers.
+func FuzzGroups(f *testing.F) {
+	f.Add(`^/(?!api)(a+)(b)?`, "/aa")
+	f.Add(`(?<=/)(?<first>\w)(\d)\2`, "/é/a11")
+	f.Add(`(?i)^(?>x|(.*?))(?(1)b|c){1,2}$`, "a\xffb")
+	f.Fuzz(func(t *testing.T, expression, text string) {
+		if regexsize.Of(expression) > regexsize.Max {
+			return // no caller compiles it
+		}
+		r, err := Compile(expression)
+		if err != nil {
+			return
+		}
+		if groups, _ := r.Groups(text); groups != nil && len(groups) != len(r.Names()) {
+			t.Errorf("%q in %q: the groups %q have the names %q", expression, text, groups, r.Names())
+		}
+	})
 }
