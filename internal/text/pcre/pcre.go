@@ -82,10 +82,12 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 	if m == nil {
 		return nil, nil
 	}
-	var groups []string
-	for _, g := range m.Groups() {
-		start, length := g.ByteRange() // String would replace bytes that are not UTF-8
-		groups = append(groups, text[start:start+length])
+	groups := make([]string, m.GroupCount())
+	for i, g := range m.Groups() {
+		if len(g.Captures) > 0 { // ByteRange may panic for a group that took no part
+			start, length := g.ByteRange() // String would replace bytes that are not UTF-8
+			groups[i] = text[start : start+length]
+		}
 	}
 	return groups, nil
 }

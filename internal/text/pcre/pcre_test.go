@@ -20,6 +20,8 @@ func TestGroups(t *testing.T) {
 		{`^/(?!api)`, "/api", `[]`, true},
 		{`(?<=/)(?<first>\w)(\d)\2`, "/é/a11", `["a11" "a" "1"]`, true}, // groups with names count in their place
 		{`^(?!x)(.*)`, "a\xffb", `["a\xffb" "a\xffb"]`, true},
+		{`(x)?\.(?!php)(.*)`, "/ab/c.é", `[".é" "" "é"]`, true}, // a group takes no part in a match that begins late
+		{`img(s)?/(?!x)`, "/ab/img/é", `["img/" ""]`, true},
 		{`^(?=a)[[:alpha:]]\\K`, `a\K`, `["a\\K"]`, true},
 	} {
 		r, err := Compile(c.expression)
