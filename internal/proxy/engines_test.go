@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/proxy/proxytest"
+	"minato/internal/proxy/wire"
 )
 
 // The tests in this file are about habits of net/http that must not show.
@@ -34,6 +35,25 @@ func TestHTTP10GetsNoEarlyHints(t *testing.T) {
 	w.serve("x", proxytest.Scripted(t, []string{hints + hello}))
 	if got := statuses(t, w.plain, "GET / HTTP/1.0\r\nHost: x\r\n\r\n"); got != "200" {
 		t.Error(got)
+	}
+}
+
+// The upload and the tunnel would both read from the client.
+func TestNoTunnelBeginsWithinABody(t *testing.T) {
+	w := start(t, nil)
+	w.serve("x", streams(t, func(c net.Conn) {
+		http.ReadRequest(bufio.NewReader(c))
+		io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		io.Copy(io.Discard, c)
+	}))
+	for body, want := range map[string]bool{"Content-Length: 1\r\n\r\na": true,
+		"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n": false} {
+		c := connect(t, w.plain)
+		io.WriteString(c, "POST / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+body)
+		line, err := bufio.NewReader(c).ReadString('\n')
+		if c.Close(); strings.Contains(line, " 101 ") != want || wire.Timeout(err) {
+			t.Errorf("%q: %q, %v", body, line, err)
+		}
 	}
 }
 

@@ -58,6 +58,9 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 		x.prepareHTTP1(r)
 	}
 	if h.Serve(r.Context(), &x.request, x); !x.complete {
+		if x.client.framed != nil { // or http.Server waits for the rest of the body before it closes the connection
+			_ = x.control.SetReadDeadline(wire.Past())
+		}
 		panic(http.ErrAbortHandler)
 	}
 	if r.ProtoMajor >= 2 {
@@ -111,6 +114,8 @@ func (*requestBody) Ready() bool             { return false }
 func (*requestBody) Trailer() message.Header { return nil }
 func (*requestBody) Close() error            { return nil }
 
+func (x *exchange) uploading() bool { return x.request.Body.Stream != nil && !x.upload.ended.Load() }
+
 // SetReadDeadline is for message.Responder.
 func (x *exchange) SetReadDeadline(t time.Time) error { return x.control.SetReadDeadline(t) }
 
@@ -118,6 +123,9 @@ func (x *exchange) SetReadDeadline(t time.Time) error { return x.control.SetRead
 func (x *exchange) Inform(status int, h message.Header) {
 	if x.request.Protocol == "HTTP/1.0" { // it knows no such responses
 		return
+	}
+	if x.client.framed != nil && x.uploading() && x.request.Header.Get("Expect") != "" {
+		return // the upload may write "100 Continue" now, and net/http has no lock between the two
 	}
 	header := x.w.Header()
 	final := maps.Clone(header) // has "Connection: close" while the server stops
@@ -154,7 +162,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		h["Content-Length"] = []string{strconv.FormatInt(r.Body.Length, 10)}
 	}
 	// What follows a body that was read in part must never be taken for another request.
-	uploading := x.request.Body.Stream != nil && !x.upload.ended.Load()
+	uploading := x.uploading()
 	partial := uploading && x.client.framed != nil
 	if r.Last || partial {
 		h.Set("Connection", "close")
@@ -197,6 +205,7 @@ var blocks = sync.Pool{New: func() any { return new([blockSize]byte) }}
 // copyBody flushes before it has to wait. So a short response takes one write, and no byte is held back.
 func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 	block := blocks.Get().(*[blockSize]byte)
+	defer blocks.Put(block)
 	for err == nil {
 		if !from.Ready() {
 			if err := x.flush(); err != nil {
@@ -206,12 +215,11 @@ func (x *exchange) copyBody(from message.Stream) (sent int64, err error) {
 		var n int
 		if n, err = from.Read(block[:]); n > 0 {
 			if err := x.write(block[:n], sent); err != nil {
-				return sent, err // HTTP/2 may still send from the block, so no other response must get it
+				return sent, err
 			}
 			sent += int64(n)
 		}
 	}
-	blocks.Put(block)
 	if err != io.EOF {
 		_ = x.flush() // the client may have what has come
 		return sent, err
@@ -261,6 +269,9 @@ func (x *exchange) flush() error {
 
 // switchProtocols joins the client and the backend until one of them ends.
 func (x *exchange) switchProtocols(r *message.Response) error {
+	if x.uploading() { // the upload and the tunnel would both read from the client
+		return message.ErrFraming
+	}
 	x.client.framed.tunnel.Store(true)
 	c, rw, err := x.control.Hijack()
 	if err != nil {

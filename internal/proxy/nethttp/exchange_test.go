@@ -24,6 +24,19 @@ func TestEarlyHintsLeaveTheHeaderOfTheResponseAsItWas(t *testing.T) {
 	}
 }
 
+func TestEarlyHintsAreNotWrittenBesideA100Continue(t *testing.T) {
+	for ended, want := range map[bool]int{false: 0, true: http.StatusEarlyHints} {
+		w := new(httptest.ResponseRecorder)
+		x := &exchange{client: &client{framed: new(framedConn)}, w: w}
+		x.request.Header.Add("Expect", "100-continue")
+		x.request.Body.Stream = &x.upload
+		x.upload.ended.Store(ended)
+		if x.Inform(http.StatusEarlyHints, nil); w.Code != want {
+			t.Errorf("the body has ended: %t; the client gets %d", ended, w.Code)
+		}
+	}
+}
+
 func TestAnErrorDuringAnUploadIsSentWellBeforeItsStreamIsReset(t *testing.T) {
 	w := httptest.NewRecorder()
 	x := &exchange{w: w, control: *http.NewResponseController(w), client: new(client), silence: time.Minute}

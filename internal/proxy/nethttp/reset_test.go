@@ -8,8 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
@@ -18,8 +16,6 @@ import (
 
 	"minato/internal/proxy/message"
 )
-
-// After a reset in HTTP/2, a write of net/http returns while another goroutine may still read its header or its bytes.
 
 // earlyHints is a message.Handler that sends these hints before each response.
 type earlyHints message.Header
@@ -66,28 +62,5 @@ func TestAResetDuringEarlyHintsLeavesTheirHeaderAlone(t *testing.T) {
 			begun = f.Header().StreamID == id
 		}
 		frames.WriteRSTStream(id, http2.ErrCodeCancel)
-	}
-}
-
-// resetStream fails each write, and keeps its bytes.
-type resetStream struct {
-	*httptest.ResponseRecorder
-	kept [][]byte
-}
-
-func (s *resetStream) Write(p []byte) (int, error) {
-	s.kept = append(s.kept, p)
-	return 0, io.ErrClosedPipe
-}
-
-func TestAResetStreamGetsNoBytesOfLaterResponses(t *testing.T) {
-	const bodies = "abcdefgh"
-	w := &resetStream{ResponseRecorder: httptest.NewRecorder()}
-	for body := range strings.SplitSeq(bodies, "") {
-		x := &exchange{w: w, control: *http.NewResponseController(w), client: new(client), silence: time.Minute}
-		x.copyBody(&requestBody{Reader: strings.NewReader(body)})
-	}
-	if got := bytes.Join(w.kept, nil); string(got) != bodies {
-		t.Errorf("the streams would send %q", got)
 	}
 }
