@@ -75,7 +75,7 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 		{"a unit is no number", class, "a", http, "keep-alive: 30s", "", "number"},
 		{"keys that protect nothing are only reported", class, "a", http,
 			"ssl-redirect: 'false', enable-modsecurity: 'false', whitelist-source-range: '', " +
-				"allow-snippet-annotations: 'true'", "", "key ssl-redirect"},
+				"allow-snippet-annotations: 'true', allowSnippetAnnotations: 'true'", "", "key ssl-redirect"},
 		{"a key that needs another one says so", class, "a", http, "hsts-max-age: '5'", "", "it needs hsts"},
 		{"and so do ranges without a use", class, "a", http, "proxy-real-ip-cidr: 10.0.0.0/8", "", "needs enable-real-ip or"},
 		{"types have no commas", class, "a", http, "use-gzip: 'true', gzip-types: 'a/b,c/d'", "use-gzip=true", "no commas"},
@@ -116,6 +116,7 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		"blacklist-source-ranges: 10.0.0.0/8", "block-ips: 10.0.0.0/8", "proxyRealIpCidr: 10.0.0.0/8",
 		"whitelist-source-ranges: 10.0.0.0/8", "whitelistSourceRange: 10.0.0.0/8", "global-auth-ur: 'http://a'",
 		"configuration-snippet: 'deny all;'", "configuration-snipet: 'deny all;'", "snippets: 'deny all;'",
+		"authurl: 'http://a'", "auht-url: 'http://a'",
 		"auth-url: 'http://a'", "authType: basic", "auth-tls-verify-client: 'on'", "global-auth-signin: 'http://a'",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {
 		own := configMap("a/p", data)

@@ -192,7 +192,7 @@ func meantKey(keys, key string) string {
 
 // guardKeys may protect too, but ReadConfigMap does not count them as Protecting.
 const guardKeys = "main-snippet stream-snippet modsecurity-snippet configuration-snippet " +
-	"annotation-value-word-blocklist"
+	"annotation-value-word-blocklist auth-url auth-type auth-secret"
 
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
@@ -207,7 +207,8 @@ func mayProtect(key, value string) bool {
 var camelCase = regexp.MustCompile(`([a-z0-9])([A-Z])`)
 
 func looksProtecting(key, value string) bool {
-	key = cmp.Or(meantKey(parameterKeys+" "+protectionKeys+" allowlist-source-range "+guardKeys, key), normalKey(key))
+	const known = parameterKeys + " " + protectionKeys + " allowlist-source-range " + guardKeys + " " + allowSnippets
+	key = cmp.Or(meantKey(known, key), normalKey(key))
 	if _, err := strconv.ParseBool(value); err != nil && value != "" {
 		value = "true"
 	}
