@@ -20,7 +20,7 @@ var readingIngresses = map[string]map[string]string{
 	"edit": {"enable-cors": "true", "cors-allow-origin": "https://*.a.test", "affinity": "cookie",
 		"rewrite-target": "/$1?p=$1", "proxy-cookie-domain": "a.test b.test", "proxy-cookie-path": "/ /b/",
 		"proxy-redirect-from": "http://a.test/", "proxy-redirect-to": "/b/"},
-	"auth": {"auth-url": "http://web.default.svc/auth?uri=$escaped_request_uri", "auth-response-headers": "X-User",
+	"auth": {"auth-url": "http://web.default.svc/auth?uri=$escaped_request_uri", "auth-response-headers": "X-User,Injected",
 		"auth-cache-key": "$request_uri$http_reply"},
 	"snippet": {"configuration-snippet": `proxy_set_header X-A "$uri $arg_a $cookie_a $remote_user"; expires 1h;
 		add_header X-B "$uri $arg_a $remote_user $sent_http_etag"; sub_filter aa $arg_a; sub_filter_types *;

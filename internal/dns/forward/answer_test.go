@@ -7,7 +7,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// FuzzUpstreamAnswers: clients get the upstream's records, and only their TTLs are changed.
+// FuzzUpstreamAnswers: clients get the upstream's records without OPT and TSIG, and only their TTLs are changed.
 func FuzzUpstreamAnswers(f *testing.F) {
 	for _, text := range []string{"A 192.0.2.1", "CNAME b.a.test.", `TXT "a" "b"`, "SRV 1 2 3 a.test.",
 		"SOA a.test. b.test. 1 2 3 4 5", "HTTPS 1 . alpn=h3 ipv6hint=2001:db8::1"} {
@@ -29,17 +29,25 @@ func FuzzUpstreamAnswers(f *testing.F) {
 			if m.Unpack(wire) != nil || len(m.Question) != 1 {
 				return // exchange does not pass it on
 			}
-			a, err := newAnswer(m, c)
-			if err != nil {
-				return
-			}
-			a.stale, a.staleTTL = true, 7
-			got := a.Append(slices.Clone(a.wire[:a.records]))
+			upstream := new(dns.Msg)
+			upstream.Unpack(wire)
+			a, refusal := newAnswer(upstream, c)
+
+			m.Compress, m.Extra = true, slices.DeleteFunc(m.Extra, func(rr dns.RR) bool {
+				return rr.Header().Rrtype == dns.TypeOPT || rr.Header().Rrtype == dns.TypeTSIG
+			})
 			for _, rr := range slices.Concat(m.Answer, m.Ns, m.Extra) {
 				rr.Header().Ttl = 7
 			}
-			if want, err := m.Pack(); err != nil || !slices.Equal(got, want) {
-				t.Errorf("got  %x\nwant %x, %v", got, want, err)
+			want, err := m.Pack()
+			if (err == nil) != (refusal == nil) {
+				t.Fatalf("got the error %v, want %v", refusal, err)
+			} else if err != nil {
+				return
+			}
+			a.stale, a.staleTTL = true, 7
+			if got := a.Append(slices.Clone(a.wire[:a.records])); !slices.Equal(got, want) {
+				t.Errorf("got  %x\nwant %x", got, want)
 			}
 		}
 	})

@@ -1,36 +1,60 @@
 package nethttp
 
 import (
+	"bufio"
 	"bytes"
+	"io"
+	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
 	"minato/internal/proxy/proxytest"
 )
 
-// TestFramingDoesNotDependOnHowBytesArrive: the same bytes are read, and the same are refused, in one piece and one by
-// one.
-func TestFramingDoesNotDependOnHowBytesArrive(t *testing.T) {
-	for _, c := range proxytest.AmbiguousRequests {
-		at := func(size int) (read []byte, refused bool) {
-			var f framing
-			for rest := []byte(c.Request + proxytest.Next); len(rest) > 0; {
-				p := bytes.Clone(rest[:min(size, len(rest))])
-				rest = rest[len(p):]
-				n, err := f.scan(p)
-				if read = append(read, p[:n]...); err != nil {
-					return read[:bytes.LastIndexByte(read, '\n')+1], true
-				}
-			}
-			return read, false
-		}
-		want, refused := at(1 << 20)
-		for _, size := range []int{1, 2, 3, 7, 50} {
-			if got, r := at(size); !bytes.Equal(got, want) || r != refused {
-				t.Errorf("%s, %d at a time: %q %t, want %q %t", c.Name, size, got, r, want, refused)
-			}
+// scanBy scans requests in pieces of one size, and returns the bytes that net/http would get.
+func (f *framing) scanBy(size int, requests []byte) (read []byte, refused bool) {
+	for p := range slices.Chunk(bytes.Clone(requests), size) {
+		n, err := f.scan(p)
+		if read = append(read, p[:n]...); err != nil {
+			return read[:bytes.LastIndexByte(read, '\n')+1], true
 		}
 	}
+	return read, false
+}
+
+// FuzzFraming: the same bytes are read, and the same are refused, however they arrive. Each request ends where net/http
+// ends it.
+func FuzzFraming(f *testing.F) {
+	for _, c := range proxytest.AmbiguousRequests {
+		f.Add([]byte(c.Request + proxytest.Next))
+	}
+	f.Fuzz(func(t *testing.T, requests []byte) {
+		if len(requests) > maxLine {
+			return // a longer line is left to net/http if it comes in one piece
+		}
+		want, refused := new(framing).scanBy(maxLine, requests)
+		for _, size := range []int{1, 2, 3, 7, 50} {
+			if got, r := new(framing).scanBy(size, requests); !bytes.Equal(got, want) || r != refused {
+				t.Errorf("%d at a time: %q %t, want %q %t", size, got, r, want, refused)
+			}
+		}
+		unread := bytes.NewReader(want)
+		for in := bufio.NewReader(unread); ; {
+			r, err := http.ReadRequest(in)
+			if err == nil {
+				_, err = io.Copy(io.Discard, r.Body)
+			}
+			if err != nil {
+				return
+			}
+			var own framing
+			whole := want[:len(want)-unread.Len()-in.Buffered()]
+			if own.scanBy(maxLine, whole); own.state != beforeRequest {
+				t.Fatalf("only net/http ends a request after %q", whole)
+			}
+		}
+	})
 }
 
 // BenchmarkFraming is what it costs to follow a browser's request.
