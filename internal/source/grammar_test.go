@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Random bytes rarely get past the first check of a reader. So the fuzzers of this package use their bytes as
+// Random bytes rarely get past the first check of a reader. So some fuzzers of this package use their bytes as
 // choices in a grammar, and then damage some of the results a little.
 
 // grammar has the alternatives of each symbol, separated by " | ". <name> stands for another symbol. The first
