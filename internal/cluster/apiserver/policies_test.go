@@ -94,7 +94,8 @@ func TestTheExamplePolicyForbidsNewHostsInAnIngress(t *testing.T) {
 		for _, h := range hosts {
 			changed.Spec.Rules = append(changed.Spec.Rules, networkingv1.IngressRule{Host: h})
 		}
-		_, err := ingresses.Update(ctx, changed, metav1.UpdateOptions{})
+		// A policy takes effect up to a second late. A host that was stored until then would no longer be new.
+		_, err := ingresses.Update(ctx, changed, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}})
 		return err
 	}
 	apiservertest.Eventually(t, func(ctx context.Context) string {
