@@ -5,7 +5,7 @@ export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
 top=$PWD
 first_walkthroughs='^Test(README|A_ServiceKinds)$' # `make test` runs these
-slots=$(($(getconf _NPROCESSORS_ONLN) + 2))        # packages at a time; many of them wait for sockets or the kernel
+slots=$((cpus + 2))                                # packages at a time; many of them wait for sockets or the kernel
 owner=${MINATO_TEST_OWNER:-}                       # the user for whom root runs the tests
 
 # become_root starts a script again as root. sudo is asked once, because its permission would expire during the tests.
