@@ -37,21 +37,12 @@ const (
 )
 
 // binary is minato-agent, built once.
-var binary = sync.OnceValues(func() (string, error) {
-	dir, err := os.MkdirTemp("", "minato-agent-test-")
-	if err != nil {
-		return "", err
-	}
-	at := filepath.Join(dir, "minato-agent")
-	return at, need.Build(at, "minato/cmd/minato-agent", "-ldflags=-s -w -X minato/internal/sys/version.Release="+release)
-})
+var binary, removeBinary = need.BuildOnce("minato/cmd/minato-agent",
+	"-ldflags=-s -w -X minato/internal/sys/version.Release="+release)
 
 func TestMain(m *testing.M) {
-	code := m.Run()
-	if at, _ := binary(); at != "" {
-		os.RemoveAll(filepath.Dir(at))
-	}
-	os.Exit(code)
+	defer removeBinary()
+	m.Run()
 }
 
 // world is a node, and a pod beside it that has the addresses of two endpoints and of a client.

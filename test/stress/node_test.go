@@ -40,14 +40,7 @@ type process struct {
 	stop func()
 }
 
-var agentBinary = sync.OnceValues(func() (string, error) {
-	dir, err := os.MkdirTemp("", "minato-stress-")
-	if err != nil {
-		return "", err
-	}
-	at := filepath.Join(dir, "minato-agent")
-	return at, need.Build(at, "minato/cmd/minato-agent", "-ldflags=-s -w")
-})
+var agentBinary, removeBinary = need.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
 
 func (p *process) start() {
 	at, err := agentBinary()

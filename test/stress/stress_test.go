@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"testing"
@@ -34,12 +33,8 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	flag.Parse()
-	code := m.Run()
-	if at, _ := agentBinary(); at != "" {
-		os.RemoveAll(filepath.Dir(at))
-	}
-	os.Exit(code)
+	defer removeBinary()
+	m.Run()
 }
 
 func TestStress(t *testing.T) {

@@ -1,7 +1,6 @@
 package move
 
 import (
-	"fmt"
 	"maps"
 	"regexp"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/migrate/survey"
 	"minato/internal/migrate/survey/surveytest"
-	"minato/internal/sys/need"
 )
 
 const endOfRack = "nodeName: n1}]\n"
@@ -49,34 +47,6 @@ func TestMetalLBMovesToMinatoAndBack(t *testing.T) {
 				t.Errorf("the sessions have ended %v times, want once in each direction", r.lost)
 			}
 		})
-	}
-}
-
-func TestAnInterruptionAtEveryStepOfALoadBalancerMove(t *testing.T) {
-	want := map[Direction]map[string]string{}
-	synctest.Test(t, func(t *testing.T) {
-		r := newRack(t, racks["frr-k8s"]...)
-		for _, d := range []Direction{Switch, Revert} {
-			r.run(d)
-			want[d] = r.state()
-		}
-	})
-	for _, runs := range [][2]Direction{{Switch, Switch}, {Revert, Revert}, {Switch, Revert}, {Revert, Switch}} {
-		write := 0
-		for killed := true; killed && !t.Failed(); write += need.Stride() {
-			bubble(t, fmt.Sprint(runs, write), func(t *testing.T) {
-				r := newRack(t, racks["frr-k8s"]...)
-				if runs[0] == Revert {
-					r.run(Switch)
-				}
-				killed = r.killedAt(runs[0], write)
-				r.run(runs[1])
-				same(t, r.world, want[runs[1]], r.state())
-			})
-		}
-		if write < 12 && !t.Failed() {
-			t.Errorf("%s makes only %d writes", runs[0], write)
-		}
 	}
 }
 

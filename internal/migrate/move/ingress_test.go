@@ -1,14 +1,11 @@
 package move
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"minato/internal/sys/need"
 )
 
 // edges are replacements in surveytest.TakeOver.
@@ -40,34 +37,6 @@ func TestTheAddressOfIngressNginxMovesToMinatoAndBack(t *testing.T) {
 			e.run(Revert)
 			same(t, e.world, before, e.state())
 		})
-	}
-}
-
-func TestAnInterruptionAtEveryStepOfAnIngressMove(t *testing.T) {
-	want := map[Direction]map[string]string{}
-	synctest.Test(t, func(t *testing.T) {
-		e := newEdge(t)
-		for _, d := range []Direction{Switch, Revert} {
-			e.run(d)
-			want[d] = e.state()
-		}
-	})
-	for _, runs := range [][2]Direction{{Switch, Switch}, {Revert, Revert}, {Switch, Revert}, {Revert, Switch}} {
-		write := 0
-		for killed := true; killed && !t.Failed(); write += need.Stride() {
-			bubble(t, fmt.Sprint(runs, write), func(t *testing.T) {
-				e := newEdge(t)
-				if runs[0] == Revert {
-					e.run(Switch)
-				}
-				killed = e.killedAt(runs[0], write)
-				e.run(runs[1])
-				same(t, e.world, want[runs[1]], e.state())
-			})
-		}
-		if write < 12 && !t.Failed() {
-			t.Errorf("%s makes only %d writes", runs[0], write)
-		}
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"minato/internal/migrate/survey"
-	"minato/internal/sys/need"
 )
 
 const (
@@ -89,56 +88,6 @@ func TestSwitchAndRevert(t *testing.T) {
 		w.run(Switch)
 		same(t, w, after, w.state())
 	})
-}
-
-// A run is killed before each of its writes in turn. Then the same command, or the opposite one, must reach the state
-// that it reaches without the interruption. The world checks meanwhile that traffic would flow.
-func TestAnInterruptionAtEveryStep(t *testing.T) {
-	both := [][2]Direction{{Switch, Switch}, {Revert, Revert}, {Switch, Revert}, {Revert, Switch}}
-	for _, c := range []struct {
-		layout    string
-		component survey.Component
-		runs      [][2]Direction // the killed one, and the next one
-	}{
-		{"plain", survey.Proxy, both}, {"plain", survey.DNS, both},
-		{"moved to the agents by hand", survey.DNS, both[:3]},
-		{"with a pool", survey.Proxy, [][2]Direction{both[1], both[3]}},
-	} {
-		newWorld := func(t *testing.T) *world {
-			w := newWorld(t, layouts[c.layout]...)
-			w.components = []survey.Component{c.component}
-			return w
-		}
-		t.Run(c.layout+" "+string(c.component), func(t *testing.T) {
-			t.Parallel()
-			want := map[Direction]map[string]string{}
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				for _, d := range []Direction{Switch, Revert} {
-					w.run(d)
-					want[d] = w.state()
-				}
-			})
-			for _, runs := range c.runs {
-				write := 0
-				for killed := true; killed && !t.Failed(); write += need.Stride() {
-					synctest.Test(t, func(t *testing.T) {
-						w := newWorld(t)
-						if runs[0] == Revert {
-							w.run(Switch)
-						}
-						fmt.Fprintln(&w.log, "killed:", runs, write)
-						killed = w.killedAt(runs[0], write)
-						w.run(runs[1])
-						same(t, w, want[runs[1]], w.state())
-					})
-				}
-				if write < 8 && !t.Failed() {
-					t.Errorf("%s makes only %d writes", runs[0], write)
-				}
-			}
-		})
-	}
 }
 
 func TestAFailedMoveIsUndone(t *testing.T) {

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Build compiles a package into a static program, and calls [Sources] for it.
@@ -14,6 +16,18 @@ func Build(file, pkg string, flags ...string) error {
 		return err
 	}
 	return Sources(pkg)
+}
+
+// BuildOnce is [Build] for a program that several tests share. The first call of path builds it. TestMain calls remove.
+func BuildOnce(pkg string, flags ...string) (path func() (string, error), remove func()) {
+	var dir string
+	return sync.OnceValues(func() (file string, err error) {
+		if dir, err = os.MkdirTemp("", "minato-test-"); err != nil {
+			return "", err
+		}
+		file = filepath.Join(dir, filepath.Base(pkg))
+		return file, Build(file, pkg, flags...)
+	}), func() { os.RemoveAll(dir) }
 }
 
 // Sources ties the test's result to the sources of a program that it starts. Go's cache of results knows only the files

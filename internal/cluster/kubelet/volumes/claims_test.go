@@ -14,8 +14,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
-
-	"minato/internal/sys/need"
 )
 
 // withPersistentVolume returns volumes whose API has a claim "data", which is bound to a volume with this source.
@@ -77,7 +75,6 @@ func TestAPersistentVolumeOutlivesItsPod(t *testing.T) {
 }
 
 func TestThePodsGroupCanWriteToALocalVolume(t *testing.T) {
-	need.Root(t) // only root can give files to a group
 	dir, group := t.TempDir(), int64(2000)
 	v := withPersistentVolume(t, v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: dir}}, nil)
 	pod := withClaim()
