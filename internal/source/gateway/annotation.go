@@ -3,8 +3,11 @@ package gateway
 import (
 	"cmp"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
+
+	"minato/internal/model"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -31,6 +34,9 @@ type annotated struct {
 	ranges     string // of the clients of a Gateway
 }
 
+// likeRanges matches the names that people write for the annotation with source ranges, such as one without ".beta".
+var likeRanges = regexp.MustCompile(`(?i)(load.?balancer|lb).?source.?ranges?$`)
+
 // readAnnotations also reads those in spec.infrastructure. It returns nil if none matters.
 func readAnnotations(u *unstructured.Unstructured, protects func(key, value string) bool) *annotated {
 	own := u.GetAnnotations()
@@ -39,7 +45,10 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 	a := annotated{anyway: own[ServeAnyway] == "true", ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges]))}
 	for _, all := range []map[string]string{own, forService} {
 		for key, value := range all {
-			if protects(key, value) {
+			if key != ranges && likeRanges.MatchString(key) && u.GetKind() == model.KindGateway &&
+				!slices.Contains([]string{"", a.ranges}, strings.TrimSpace(value)) {
+				a.protecting = append(a.protecting, "the annotation "+key+" (write "+ranges+")")
+			} else if protects(key, value) {
 				a.protecting = append(a.protecting, "the annotation "+key)
 			}
 		}

@@ -67,8 +67,9 @@ type spec struct {
 	model.Object
 	// Unknown names the fields that v1.6 does not have, as an error text; empty if there are none.
 	Unknown   string
-	labels    string     // as a text, which equal ones share
-	annotated *annotated // nil if no annotation matters
+	labels    string              // as a text, which equal ones share
+	annotated *annotated          // nil if no annotation matters
+	newer     map[string][]string // see newerProtection
 
 	class   *v1.GatewayClassSpec
 	gateway *v1.GatewaySpec
@@ -107,6 +108,9 @@ func Read(u *unstructured.Unstructured, protects func(key, value string) bool) (
 		s.policy, err = decode[v1.BackendTLSPolicySpec](u, s)
 	default:
 		s.route, err = readRoute(u, s)
+	}
+	if s.Unknown != "" && (s.gateway != nil || s.set != nil) {
+		s.newer = newerProtection(u)
 	}
 	return &Object{s, readStatus(u, ref.Namespace)}, err
 }

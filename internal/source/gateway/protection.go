@@ -29,6 +29,9 @@ func (j *join) protectionOf(s *spec) protection {
 	if s.annotated != nil {
 		p.add("", s.annotated.protecting...)
 	}
+	for section, titles := range s.newer {
+		p.add(section, titles...)
+	}
 	j.addNaming(&p, s.Ref)
 	for _, v := range j.selecting(s.Ref.Namespace) {
 		for _, t := range v.vendor.targets {

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/yaml"
+
 	"minato/internal/model"
 	"minato/internal/source"
 )
@@ -56,7 +59,10 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 		everywhere       = "targetSelectors: [{kind: HTTPRoute, namespaces: {from: All}}]"
 		anyway           = "annotations: {minato.io/serve-unprotected: 'true'}"
 		rules, listeners = "admin shop", "http second set"
+		ranges           = "service.beta.kubernetes.io/load-balancer-source-ranges"
+		shortRanges      = "service.kubernetes.io/load-balancer-source-ranges: 10.0.0.0/8"
 	)
+	misspelt := withMetadata(edge, "annotations: {"+shortRanges+"}")
 	for name, c := range map[string]struct {
 		documents []string
 		want      string
@@ -108,6 +114,9 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 		"invalid ranges": {docs(withMetadata(edge,
 			"annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: x}")),
 			listeners},
+		"ranges without .beta": {docs(misspelt), listeners},
+		"both spellings": {docs(withMetadata(edge,
+			"annotations: {"+shortRanges+", "+ranges+": 10.0.0.0/8}")), ""},
 		"a harmless annotation": {docs(withMetadata(route, "annotations: {cert-manager.io/issuer: a}")), ""},
 	} {
 		b := source.NewBuilder()
@@ -125,6 +134,48 @@ func TestWhatMinatoCannotProtectIsClosed(t *testing.T) {
 	}
 	check(t, base, []example{{"the status names the policy", docs(envoy("p", login+toRoute)),
 		docs("Accepted=False(UnsupportedValue)", "cannot enforce SecurityPolicy default/p (oidc)")}})
+	g := fill(t, source.NewBuilder(), class, misspelt).GatewayAPI.
+		Gateway(model.ObjectName{Namespace: "default", Name: "edge"})
+	if got := g.Conditions[0]; got.True || !strings.Contains(got.Message, "(write "+ranges+")") {
+		t.Errorf("the condition for misspelt ranges is %+v", got)
+	}
+}
+
+func TestFieldsOfANewerAPIThatRestrictClose(t *testing.T) {
+	const filters = ", filters: {requests: [{type: ExternalAuth, externalAuth: {protocol: HTTP}}]}"
+	edge := func(ofSecond, routability string) string {
+		return gateway("edge", http+", {name: second, port: 81, protocol: HTTP"+ofSecond+"}", anySets,
+			"addresses: [{"+routability+"}]")
+	}
+	set := func(more string) string {
+		return object("ListenerSet", "s",
+			"parentRef: {name: edge}, listeners: [{name: set, port: 82, protocol: HTTP"+more+"}]")
+	}
+	for document, want := range map[string]string{
+		edge(filters, ""):                                     "second",
+		set(filters):                                          "set",
+		edge("", "routability: Cluster"):                      "http second set",
+		edge("", "routability: example.com/vpc"):              "http second set",
+		edge(", filters: {}, colour: red", "routability: ''"): "",
+
+		withMetadata(edge(filters, "routability: Cluster"), "annotations: {minato.io/serve-unprotected: 'true'}"): "",
+	} {
+		b, newer := source.NewBuilder(), new(unstructured.Unstructured)
+		fill(t, b, class, edge("", ""), set(""))
+		if err := yaml.Unmarshal([]byte(document), newer); err != nil {
+			t.Fatal(err)
+		}
+		b.Update(func(b *source.Batch) { // as from a watch, because files may not have unknown fields
+			for _, in := range source.Inputs(source.AllJobs, b.Policy, b.LoadBalancing) {
+				if in.Name == newer.GetKind() {
+					in.TakeAll(b, []source.Converted{in.Convert(newer)})
+				}
+			}
+		})
+		if got := closedParts(b.Current()); got != want {
+			t.Errorf("%s: closed are %q, want %q", document, got, want)
+		}
+	}
 }
 
 func TestTheManifestsLetProxiesReadAllPolicies(t *testing.T) {
