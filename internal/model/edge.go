@@ -23,5 +23,6 @@ type ClassHeaders struct {
 	HSTS              string   // the value of Strict-Transport-Security; empty: it is not sent
 	Request, Response []Header // for backends, and for clients
 	Hidden            []string // of the responses of backends
+	Allowed           []string // by ingress-nginx, for custom-headers
 	HideServer        bool     // the header Server of backends
 }

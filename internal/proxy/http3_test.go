@@ -129,7 +129,7 @@ func TestHTTP3PassesTheSameFilters(t *testing.T) {
 		{"GET", "/a/../b", nil, "200 GET /b 127.0.0.1 0 0"},
 		{"POST", "/", strings.NewReader(large), "200 POST / 127.0.0.1 3145728 3145728"},
 		{"PUT", "/", io.MultiReader(strings.NewReader("abc")), "200 PUT / 127.0.0.1 -1 3"},
-		{"GET", "/a%5Cb", nil, "400"},
+		{"GET", "/..%5Cb", nil, "400"},
 	} {
 		begins(t, r.method+" "+r.path, do(t, c, r.method, "https://a.test"+r.path, r.body), r.want)
 		if line := <-log; !strings.Contains(line, `"protocol":"HTTP/3.0"`) {

@@ -35,7 +35,7 @@ func TestRequestsGoByHostAndPath(t *testing.T) {
 		"http://Y.example.com./":               "200 other",
 		"http://z.example.com/":                "404 404 Not Found\nNo Ingress has a rule for this host and path.\n",
 		"http://x.example.com/api%2fv1":        "200 root",
-		"http://x.example.com/a%5cb":           "400 400 Bad Request\nThe path is ambiguous: backslashes, control characters and steps above the root are not served.\n",
+		"http://x.example.com/a%00b":           "400 400 Bad Request\nThe path is ambiguous: NUL, unescaped backslashes and hidden steps to other folders are not served.\n",
 		"https://x.example.com/api/?q=1;2&%zz": "200 api",
 	} {
 		if got := w.get(url); got != want {
@@ -142,9 +142,9 @@ func TestWhatOnlyHTTP2CanSay(t *testing.T) {
 	var reached atomic.Int32
 	w.serve("x", backend(t, func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
 	for name, c := range map[string]struct{ method, path string }{
-		"a space in the query":  {"GET", "/?a HTTP/1.1"},
-		"a line feed in a path": {"GET", "/a%0Ab"},
-		"a space in the method": {"GET /admin", "/"},
+		"a space in the query":      {"GET", "/?a HTTP/1.1"},
+		"a step behind a line feed": {"GET", "/a%0A.."},
+		"a space in the method":     {"GET /admin", "/"},
 	} {
 		if status := overHTTP2(t, w.plain, c.method, "x", c.path); status != "400" || reached.Load() > 0 {
 			t.Errorf("%s: status %s, the backend got %d requests", name, status, reached.Load())

@@ -12,18 +12,19 @@ import (
 
 // Explanation is where a request goes, and why nowhere else.
 type Explanation struct {
-	Host     string      // the host in the rules that apply; empty if none apply, or if they have no host
-	Rule     *table.Rule // nil: not found
-	Pool     *Pool       // nil without a Rule, and if the rule is closed
-	TLS      *table.TLS  // of the request's host; nil: the default certificate
-	Redirect bool        // answered by a redirect to HTTPS
-	Answered bool        // the proxy itself gives another answer that the Ingress asks for
-	NotFound bool        // the host has rules, but none for the path
-	Location string      // of a redirect, if it depends only on the URL; it may be relative
-	Outcome  string      // in one sentence
-	Others   []string
-	Advice   []string
-	Unserved []ingress.Neglect // the Ingresses of a host without rules; Advice has them too
+	Host      string      // the host in the rules that apply; empty if none apply, or if they have no host
+	Rule      *table.Rule // nil: not found
+	Pool      *Pool       // nil without a Rule, and if the rule is closed
+	TLS       *table.TLS  // of the request's host; nil: the default certificate
+	Redirect  bool        // answered by a redirect to HTTPS
+	Answered  bool        // the proxy itself gives another answer that the Ingress asks for
+	Ambiguous bool        // the path gets error 400
+	NotFound  bool        // the host has rules, but none for the path
+	Location  string      // of a redirect, if it depends only on the URL; it may be relative
+	Outcome   string      // in one sentence
+	Others    []string
+	Advice    []string
+	Unserved  []ingress.Neglect // the Ingresses of a host without rules; Advice has them too
 }
 
 // Explain follows a request with the same functions as the proxy. path is escaped, as clients send it.
@@ -33,11 +34,12 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	e = Explanation{TLS: port.HostTLS(host)}
 	parsed, err := table.ParsePath(path)
 	passed := p.Passthrough(port.Number, host) != nil
-	if err != nil && !passed {
+	probe := table.Request{SNI: host, Host: host, Path: parsed}
+	q := &question{host: host, path: path, https: https}
+	if e.Ambiguous = !passed && (err != nil || port.Lookup(probe, q.value).Rule.Ambiguous()); e.Ambiguous {
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
 		return e
 	}
-	probe := table.Request{SNI: host, Host: host, Path: parsed}
 	if port.Health != nil && port.Lookup(probe, table.PlainRequest).Rule == port.Health {
 		e.Answered = true
 		e.Outcome = "answered by the proxy with status 200, as ingress-nginx answers the probes of load balancers"
@@ -49,7 +51,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", host)
 		if r := port.Fallback; r != nil {
 			e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s", r.Pool(), host)
-			if outcome, answered := answerOfSnippets(&question{host: host, path: path, https: https}, port, parsed); answered {
+			if outcome, answered := answerOfSnippets(q, port, parsed); answered {
 				e.Outcome = outcome
 			}
 		}
@@ -61,7 +63,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	}
 	e.Host = h.Name
 	e.Others = append(e.Others, p.ingresses.Refused(h)...)
-	found, q := table.Result{Rule: h.Passthrough}, &question{host: host, path: path, https: https}
+	found := table.Result{Rule: h.Passthrough}
 	defer e.addSnippets(q)
 	if !passed {
 		found = p.table.Lookup(table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}, q.value)

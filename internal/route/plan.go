@@ -127,7 +127,7 @@ func rulesOf(h *table.Host) []*table.Rule {
 	if h == nil {
 		return nil
 	}
-	all := h.AllRules()
+	all := append(h.AllRules(), rulesOf(h.OwnReading)...)
 	for _, part := range append(slices.Clip(h.Parts), h) {
 		if part.Server != nil { // its snippet may name pools
 			all = append(all, part.Server)

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -20,6 +21,9 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 	for _, name := range report.Pools {
 		if problem := p.Pool(name).Problem; problem != nil {
 			all = append(all, *problem)
+		} else if _, err := netip.ParseAddr(p.Pool(name).External.Host); err == nil && i.Adopted && name.Host == "" {
+			all = append(all, model.ValueInvalid.Findingf("unlike minato, ingress-nginx 1.15 answers with error 503, "+
+				"because the externalName of Service %s is an address", name.Service))
 		}
 	}
 	slices.SortFunc(all, func(a, b model.Finding) int { return strings.Compare(a.Text, b.Text) })

@@ -81,7 +81,11 @@ func (w *world) joinHeaders(i *model.Ingress) {
 	}
 	i.Policy.ResponseHeaders = slices.Concat(i.Policy.ResponseHeaders, headers)
 	if problem != "" {
-		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", i.HeaderMap, problem).
-			SharedIf(found.missing))
+		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", i.HeaderMap, problem))
+	}
+	unlisted := func(name string) bool { return !slices.Contains(i.Controller.Headers.Allowed, name) }
+	if i.Controller != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
+		i.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its key "+
+			"global-allowed-response-headers lacks a header of ConfigMap %s", i.HeaderMap))
 	}
 }

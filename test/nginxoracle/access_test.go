@@ -10,7 +10,6 @@ func TestVariablesThatDecideAboutAccess(t *testing.T) {
 	const argument, debug = "if ($arg_debug) { return 403; }", "if ($http_x_debug) { return 403; }"
 	const canonical = "if ($host != $server_name) { return 403; }"
 	const clears, skips = "more_clear_input_headers X-Internal;", "if ($http_x_internal) { return 200; }"
-	const underscores = "underscores_in_headers on;"
 	allowed := map[string]string{"enable-underscores-in-headers": "true"}
 	refused := func(r request) request {
 		r.answers = answers{"sso": {status: 403}}
@@ -18,22 +17,20 @@ func TestVariablesThatDecideAboutAccess(t *testing.T) {
 	}
 	compareAll(t, map[string]installation{
 		"an argument without a value": snippets("", argument, ask("/?debug&debug=1", "403"), ask("/?debug", "/?debug")),
-		"underscores are ignored":     snippets("", debug, ask("/", "/", "X_Debug: 1")),
+		"a cookie": snippets("", "if ($cookie_debug) { return 403; }", ask("/", "403", "Cookie: a=1; DEBUG=1"),
+			ask("/", "403", `Cookie: debug={"a":1}`), ask("/", "403", "Cookie: debug = 1"), ask("/", "/", "Cookie: adebug=1")),
+		"underscores are ignored": snippets("", debug, ask("/", "/", "X_Debug: 1")),
 		"underscores are allowed": {keys: allowed, annotations: map[string]string{"configuration-snippet": debug},
-			nginx: directives{http: underscores, location: debug}, requests: []request{ask("/", "403", "X_Debug: 1")}},
+			requests: []request{ask("/", "403", "X_Debug: 1")}},
 		"an alias": {annotations: map[string]string{"server-snippet": canonical, "server-alias": "old.test"},
-			nginx:    directives{server: "server_name old.test;" + canonical},
 			requests: []request{ask("/", "/"), get("http://old.test/").expecting("status", "403")}},
 		"a cleared header": {services: []string{"sso"},
 			annotations: map[string]string{"auth-url": ssoURL + "/check", "configuration-snippet": clears,
 				"auth-snippet": skips},
-			nginx:    directives{server: sso("/check", skips), location: authRequest() + clears},
 			requests: []request{refused(ask("/", "403", "X-Internal: 1"))}},
 		"a key with underscores": {services: []string{"sso"}, keys: allowed,
 			annotations: map[string]string{"auth-url": ssoURL + "/check", "auth-cache-key": "$http_api_key"},
-			nginx: directives{http: underscores + "proxy_cache_path cache keys_zone=auth:1m;", location: authRequest(),
-				server: sso("/check", "proxy_cache auth; proxy_cache_valid 200 5m; proxy_cache_key k$http_api_key;")},
-			requests: []request{ask("/", "200", "api_key: good"), refused(ask("/", "403"))}},
+			requests:    []request{ask("/", "200", "api_key: good"), refused(ask("/", "403"))}},
 	})
 }
 
@@ -45,8 +42,6 @@ func TestRequestsThatReachNoBackendOfAnIngress(t *testing.T) {
 			ask("/", "302").sentFrom("192.0.2.1"), ask("/", "403").answeredWith(403)),
 		"blocked clients of the default backend": {keys: map[string]string{"block-cidrs": "192.0.2.0/24"},
 			flags: []string{"--default-backend-service=default/pages"}, services: []string{"pages"},
-			nginx: directives{http: "deny 192.0.2.0/24;",
-				servers: []server{{name: "_", locations: []location{{"/", "pages", ""}}}}},
 			requests: []request{get("http://unknown.test/").sentFrom("192.0.2.1").expecting("status", "403")}},
 		"a path without a rule on a host with TLS": {tls: true, manifests: ingress("app", nil, "app.test Prefix /x web tls"),
 			requests: []request{get("http://app.test/a").expecting("header Location", "https://app.test/a")}},
@@ -56,6 +51,5 @@ func TestRequestsThatReachNoBackendOfAnIngress(t *testing.T) {
 func TestAHeaderOfTheProxyIsSentBesideThatOfASnippet(t *testing.T) {
 	const set = "proxy_set_header X-Forwarded-Proto https;"
 	compare(t, installation{annotations: map[string]string{"configuration-snippet": set},
-		nginx:    directives{location: "proxy_set_header X-Forwarded-Proto http;" + set},
 		requests: []request{get("http://app.test/").expecting("web header X-Forwarded-Proto", "http\nhttps")}})
 }

@@ -10,51 +10,6 @@ import (
 
 const ssoURL = "http://sso.default.svc.cluster.local"
 
-// authLocation asks the Service sso, or another one, as ingress-nginx does. Its header Host never has a port.
-func authLocation(service, host, path, more string) string {
-	return fmt.Sprintf(`location = /_auth {
-internal;
-proxy_http_version 1.1;
-proxy_pass_request_body off;
-proxy_set_header Host %s;
-proxy_set_header Content-Length "";
-proxy_set_header X-Forwarded-Proto "";
-proxy_set_header X-Auth-Request-Redirect $request_uri;
-proxy_set_header X-Forwarded-For $remote_addr;
-proxy_set_header X-Original-Method $request_method;
-proxy_set_header X-Original-URL $scheme://$http_host$request_uri;
-proxy_set_header X-Real-IP $remote_addr;
-proxy_set_header X-Request-ID $req_id;
-proxy_set_header X-Sent-From nginx-ingress-controller;
-%s
-proxy_pass http://%s%s;
-}
-`, host, more, service, path)
-}
-
-func sso(path, more string) string {
-	return authLocation("sso", strings.TrimPrefix(ssoURL, "http://"), path, more)
-}
-
-// authRequest protects a location, and passes headers of the answer to the backend.
-func authRequest(headers ...string) string {
-	text := "auth_request /_auth;\nauth_request_set $auth_cookie $upstream_http_set_cookie;\n" +
-		"add_header Set-Cookie $auth_cookie;\n"
-	for n, name := range headers {
-		text += fmt.Sprintf("auth_request_set $auth%d $upstream_http_%s;\nproxy_set_header %s $auth%[1]d;\n", n,
-			strings.ToLower(strings.ReplaceAll(name, "-", "_")), name)
-	}
-	return text
-}
-
-const toSignIn = "error_page 401 = @signin;\n"
-
-func signInLocation(url string) string {
-	// Debian's nginx cannot escape a variable, so the requests of these cases are for /page.
-	return fmt.Sprintf("location @signin { add_header Set-Cookie $auth_cookie; return 302 %q; }\n",
-		strings.ReplaceAll(url, "$escaped_request_uri", "%2Fpage"))
-}
-
 // signInRequests are those of a user who is known, unknown, and not allowed, and one during a failure.
 func signInRequests(known ...string) []request {
 	page := func(status int, want string, header ...string) request {
@@ -79,9 +34,6 @@ func TestAuthentik(t *testing.T) {
 			"auth-snippet": forwardedHost},
 		manifests: externalName("outpost", "sso.default.svc.cluster.local") +
 			ingress("outpost", nil, "app.test Prefix /outpost.goauthentik.io outpost"),
-		nginx: directives{location: authRequest("Set-Cookie", "X-authentik-username", "Remote-User") + toSignIn,
-			server:    authLocation("sso", "outpost.default.svc.cluster.local", path, forwardedHost) + signInLocation(signIn),
-			locations: []location{{"/outpost.goauthentik.io/", "sso", ""}}},
 		requests: append(signInRequests("X-authentik-username: ann", "Set-Cookie: session=2"),
 			request{url: "http://app.test/outpost.goauthentik.io/start", expect: outcome{"body": "sso"}})})
 }
@@ -93,11 +45,6 @@ func TestAuthelia(t *testing.T) {
 			"auth-proxy-set-headers": "default/sso-headers"},
 		manifests: configMap("sso-headers", map[string]string{"X-Forwarded-Method": "$request_method", "X-Tenant": "shop",
 			"Cookie": ""}),
-		nginx: directives{location: authRequest("Remote-User", "Remote-Groups") + toSignIn,
-			server: sso("/api/authz/auth-request", `proxy_method GET; proxy_set_header X-Original-URI $request_uri;
-				proxy_set_header X-Scheme $scheme; proxy_set_header X-Forwarded-Method $request_method;
-				proxy_set_header X-Tenant shop; proxy_set_header Cookie "";`) +
-				signInLocation("https://login.test?rm=$request_method&rd=$scheme://$http_host$escaped_request_uri")},
 		requests: append(signInRequests("Remote-User: ann", "Remote-Groups: dev,ops"),
 			request{method: "POST", url: "http://app.test/page", body: "text", header: []string{"X-Request-ID: mine"},
 				expect: outcome{"sso header X-Request-Id": "mine", "sso header X-Forwarded-Method": "POST"}})})
@@ -108,8 +55,6 @@ func TestOAuth2Proxy(t *testing.T) {
 	compare(t, installation{services: []string{"sso"},
 		annotations: map[string]string{"auth-url": ssoURL + "/oauth2/auth?allowed_groups=dev", "auth-signin": signIn,
 			"auth-response-headers": "Authorization, X-Auth-Request-Email"},
-		nginx: directives{location: authRequest("Authorization", "X-Auth-Request-Email") + toSignIn,
-			server: sso("/oauth2/auth?allowed_groups=dev", "") + signInLocation(signIn)},
 		requests: signInRequests("Authorization: Bearer 1", "X-Auth-Request-Email: ann@app.test")})
 }
 
@@ -119,8 +64,6 @@ func TestVouch(t *testing.T) {
 	compare(t, installation{services: []string{"sso"},
 		annotations: map[string]string{"auth-url": ssoURL + "/validate", "auth-signin": signIn,
 			"auth-response-headers": "X-Vouch-User", "configuration-snippet": variable},
-		nginx: directives{location: authRequest("X-Vouch-User") + variable + toSignIn,
-			server: sso("/validate", "") + signInLocation(signIn+"&rd=$scheme://$http_host$escaped_request_uri")},
 		requests: signInRequests("X-Vouch-User: ann")})
 }
 
@@ -137,15 +80,9 @@ func TestAuthCache(t *testing.T) {
 	ann, denied := answer{header: []string{"Remote-User: ann"}}, answer{status: 403}
 	other := ask("Cookie: session=a", denied, "403", true)
 	other.url = "http://app.test/other/"
-	cached := func(path string) string {
-		return sso("/check", "proxy_cache auth; proxy_cache_valid 200 202 401 5m; proxy_cache_key "+path+key+";")
-	}
 	compare(t, installation{services: []string{"sso"},
 		manifests: ingress("app", map[string]string{"auth-url": ssoURL + "/check", "auth-cache-key": key,
 			"auth-response-headers": "Remote-User"}, "app.test Prefix / web", "app.test Prefix /other web"),
-		nginx: directives{http: "proxy_cache_path cache keys_zone=auth:1m;", location: authRequest("Remote-User"),
-			server:    cached("/") + strings.Replace(cached("/other"), "/_auth", "/_other", 1),
-			locations: []location{{"/other/", "web", strings.Replace(authRequest("Remote-User"), "/_auth", "/_other", 1)}}},
 		requests: []request{
 			ask("Cookie: session=a", ann, "200", true), ask("Cookie: x=1; session=a", denied, "200", false), other,
 			ask("Cookie: session=b", denied, "403", true), ask("Cookie: session=b", answer{status: 401}, "401", true),
@@ -162,9 +99,9 @@ func TestExternalNameBackends(t *testing.T) {
 		manifests: externalName("short", "api.shop") + strings.Replace(externalName("nas", "192.0.2.9"), "}}",
 			", ports: [{port: 80, targetPort: 8080}]}}", 1) +
 			ingress("app", nil, "app.test Prefix / short", "app.test Prefix /nas nas"),
-		nginx: directives{locations: []location{{"/", "shop/api", ""}, {"/nas/", "", "proxy_pass http://192.0.2.9:8080;"}}},
 		requests: []request{{url: "http://app.test/", expect: outcome{"body": "shop/api"}},
-			{url: "http://app.test/nas/", expect: outcome{"body": "192.0.2.9", "192.0.2.9 header Host": "app.test"}}}})
+			{url: "http://app.test/nas/", expect: outcome{"body": "192.0.2.9", "192.0.2.9 header Host": "app.test"},
+				differs: differences{"*": failsThere}}}})
 }
 
 func TestNextUpstream(t *testing.T) {
@@ -180,11 +117,7 @@ func TestNextUpstream(t *testing.T) {
 		"error http_503 non_idempotent": {send("POST", flaky, "200", "web#2")},
 	} {
 		t.Run(conditions, func(t *testing.T) {
-			// The balancer of ingress-nginx offers the same pod again.
-			pod := strings.Repeat(fmt.Sprintf("server %s:%d max_fails=0;", podAddr(0), backendPort), 4)
-			compare(t, installation{annotations: map[string]string{"proxy-next-upstream": conditions}, requests: requests,
-				nginx: directives{http: "upstream again {" + pod + "}",
-					location: "proxy_next_upstream " + conditions + "; proxy_pass http://again;"}})
+			compare(t, installation{annotations: map[string]string{"proxy-next-upstream": conditions}, requests: requests})
 		})
 	}
 }

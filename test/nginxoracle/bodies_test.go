@@ -24,8 +24,7 @@ func TestRequestsAreBuffered(t *testing.T) {
 
 func TestABufferedBodyIsTooLarge(t *testing.T) {
 	compare(t, installation{
-		annotations: map[string]string{"proxy-body-size": "1k"}, nginx: directives{location: "client_max_body_size 1k;"},
-		differs: differences{"header X-Content-Type-Options": "minato's own errors have it"},
+		annotations: map[string]string{"proxy-body-size": "1k"},
 		requests: []request{{url: "http://app.test/", method: "POST", chunked: true, body: strings.Repeat("a", 1025),
 			expect: outcome{"status": "413", "web request": ""}}},
 	})
@@ -34,7 +33,6 @@ func TestABufferedBodyIsTooLarge(t *testing.T) {
 func TestRequestsAreStreamedOnRequest(t *testing.T) {
 	compare(t, installation{
 		annotations: map[string]string{"proxy-request-buffering": "off"},
-		nginx:       directives{location: "proxy_request_buffering off;"},
 		requests: []request{{url: "http://app.test/", method: "POST", chunked: true, body: strings.Repeat("a", 300_000),
 			expect: outcome{"web header Transfer-Encoding": "chunked"}}},
 	})
@@ -58,16 +56,13 @@ func overHTTP10(r request) request {
 	return r
 }
 
-const gzipOn = "gzip on; gzip_min_length 256; gzip_proxied any; gzip_vary on; "
-
 func TestGzip(t *testing.T) {
 	head := compressed("gzip", "gzip", answer{})
 	head.method = "HEAD"
 	twice := compressed("gzip", "gzip", withHeader("Vary: Accept-Encoding"))
-	twice.differs = differences{"header Vary": "nginx says it twice"}
+	twice.differs = differences{"header Vary": vary}
 	compare(t, installation{
-		keys:  map[string]string{"use-gzip": "true", "gzip-disable": "old.*browser"},
-		nginx: directives{http: gzipOn + `gzip_types text/plain application/json; gzip_disable "old.*browser";`},
+		keys: map[string]string{"use-gzip": "true", "gzip-disable": "old.*browser"},
 		requests: []request{
 			compressed("gzip", "gzip", withHeader(`ETag: "1"`, "Accept-Ranges: bytes", "Vary: Origin")),
 			compressed("deflate, GZIP;q=0.1, br", "gzip", withHeader(`ETag: W/"1"`)),
@@ -102,8 +97,6 @@ func TestBrotliComesBeforeGzip(t *testing.T) {
 	compare(t, installation{decoders: brotliDecoder,
 		keys: map[string]string{"use-gzip": "true", "gzip-types": "*", "enable-brotli": "true", "brotli-level": "11",
 			"brotli-types": "text/plain", "brotli-min-length": "50"},
-		nginx: directives{
-			http: gzipOn + "gzip_types *; brotli on; brotli_comp_level 11; brotli_types text/plain; brotli_min_length 50;"},
 		requests: []request{
 			compressed("gzip, br", "br", withHeader(`ETag: "1"`, "Accept-Ranges: bytes")),
 			compressed("br", "br", withHeader("Content-Type: text/html")),
@@ -117,8 +110,7 @@ func TestBrotliComesBeforeGzip(t *testing.T) {
 
 func TestBrotliAlone(t *testing.T) {
 	compare(t, installation{decoders: brotliDecoder, keys: map[string]string{"enable-brotli": "true"},
-		nginx:    directives{http: "brotli on; brotli_types text/plain;"},
-		differs:  differences{"header Vary": "without it, a cache gives brotli to clients that cannot read it"},
+		differs:  differences{"header Vary": vary},
 		requests: []request{compressed("gzip, br", "br", answer{}), compressed("gzip", "", answer{})}})
 }
 
@@ -131,6 +123,14 @@ func TestInstructionsForNginxAreRemoved(t *testing.T) {
 			expect: outcome{"header Content-Type": "text/plain"}},
 		{url: "http://app.test/", answers: answers{"web": {header: []string{"X-Accel-Redirect: /file"}, then: &answer{}}},
 			expect:  outcome{"web#2 request": "GET /file HTTP/1.1"},
-			differs: differences{"web#2 *": "minato does not follow it"}},
+			differs: differences{"web#2 *": accel}},
 	}})
+}
+
+func TestMalformedLinesOfDevices(t *testing.T) {
+	with := func(line string) request {
+		return ask("/", "200").answered(answer{raw: "HTTP/1.1 200 OK\r\n" + line + "\r\nContent-Length: 2\r\n\r\nok"})
+	}
+	compare(t, installation{requests: []request{with("Camera").unlikeNginx(malformedLines),
+		with("X-Lens[0]: 1").unlikeNginx(malformedLines)}})
 }

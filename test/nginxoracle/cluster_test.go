@@ -21,6 +21,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	yamlutil "k8s.io/apimachinery/pkg/util/yaml"
 	"sigs.k8s.io/yaml"
@@ -30,25 +31,21 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/file"
 	"minato/internal/source/nginx"
+	"minato/internal/sys/netns/netnstest"
 )
 
 // cluster has the objects of a case.
 type cluster struct {
-	manifests string
-	pods      []string // the names of their Services, as in installation.services; pod n is at podAddr(n)
+	objects   []*unstructured.Unstructured // the oldest first
+	ingresses []*networkingv1.Ingress
+	pods      []string // the names of their Services, as in installation.services; pod n has the port firstPodPort+n
 }
 
-func podAddr(n int) string { return fmt.Sprint("10.244.1.", n+1) }
+// All pods have one address. For the original, its own takes that place, so that it can reach them in any cluster.
+const podAddr, firstPodPort = "10.244.1.1", 18000
 
 // Services with these names have no endpoint, and an endpoint that refuses connections.
 const emptyService, refusingService = "empty", "down"
-
-func portOf(service string) int32 {
-	if service == refusingService {
-		return backendPort + 1
-	}
-	return backendPort
-}
 
 // document returns an object as a YAML document.
 func document(o runtime.Object) string {
@@ -89,6 +86,7 @@ func secret(name string, data map[string]string) string {
 }
 
 // ingress has rules, written "HOST TYPE PATH SERVICE". A fifth word names the Secret with the host's certificate.
+// The type Default makes the Service the default backend, and the host _ is none.
 func ingress(name string, annotations map[string]string, rules ...string) string {
 	class := "nginx"
 	i := &networkingv1.Ingress{TypeMeta: kind("networking.k8s.io/v1", "Ingress"), ObjectMeta: named(name),
@@ -103,7 +101,11 @@ func ingress(name string, annotations map[string]string, rules ...string) string
 		f := strings.Fields(rule)
 		pathType := networkingv1.PathType(f[1])
 		to := &networkingv1.IngressServiceBackend{Name: f[3], Port: networkingv1.ServiceBackendPort{Number: 80}}
-		r := networkingv1.IngressRule{Host: f[0]}
+		if pathType == "Default" {
+			i.Spec.DefaultBackend = &networkingv1.IngressBackend{Service: to}
+			continue
+		}
+		r := networkingv1.IngressRule{Host: strings.TrimPrefix(f[0], "_")}
 		r.HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{
 			{Path: f[2], PathType: &pathType, Backend: networkingv1.IngressBackend{Service: to}}}}
 		if i.Spec.Rules = append(i.Spec.Rules, r); len(f) > 4 {
@@ -113,7 +115,7 @@ func ingress(name string, annotations map[string]string, rules ...string) string
 	return document(i)
 }
 
-// decodeAll returns the objects of one kind.
+// decodeAll returns the objects of one kind, or of any.
 func decodeAll[T any](t *testing.T, manifests, kind string) (all []*T) {
 	t.Helper()
 	for decoder := yamlutil.NewYAMLToJSONDecoder(strings.NewReader(manifests)); ; {
@@ -124,19 +126,21 @@ func decodeAll[T any](t *testing.T, manifests, kind string) (all []*T) {
 		} else {
 			check(t, err)
 		}
-		if check(t, yaml.Unmarshal(raw.Raw, &meta)); meta.Kind == kind {
+		if check(t, yaml.Unmarshal(raw.Raw, &meta)); meta.Kind != "" && meta.Kind == cmp.Or(kind, meta.Kind) {
 			all = append(all, new(T))
 			check(t, yaml.Unmarshal(raw.Raw, all[len(all)-1]))
 		}
 	}
 }
 
+const controllerMap = "ingress-nginx/ingress-nginx-controller"
+
 // cluster completes the manifests: with the Services that are missing, and with one pod for each Service.
 func (c installation) cluster(t *testing.T) cluster {
 	t.Helper()
-	keys := map[string]string{"allow-snippet-annotations": "true"}
+	keys := map[string]string{"allow-snippet-annotations": "true", "annotations-risk-level": "Critical"}
 	maps.Copy(keys, c.keys)
-	text := c.manifests + secret("tls", serverKeys().data()) + configMap("ingress-nginx/ingress-nginx-controller", keys)
+	text := c.manifests + secret("tls", serverKeys().data()) + configMap(controllerMap, keys)
 	if c.annotations != nil || len(decodeAll[networkingv1.Ingress](t, text, "Ingress")) == 0 {
 		text += ingress("app", c.annotations, "app.test Prefix / web"+map[bool]string{true: " tls"}[c.tls])
 	}
@@ -154,18 +158,44 @@ func (c installation) cluster(t *testing.T) cluster {
 			}) {
 			continue
 		}
-		name, number := nameOf(s.Namespace, s.Name), portOf(s.Name)
+		name, number := nameOf(s.Namespace, s.Name), int32(firstPodPort+len(out.pods))
 		slice := &discoveryv1.EndpointSlice{TypeMeta: kind("discovery.k8s.io/v1", "EndpointSlice"), ObjectMeta: named(name),
 			AddressType: discoveryv1.AddressTypeIPv4,
-			Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{podAddr(len(out.pods))}}}}
+			Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{podAddr}}}}
 		slice.Labels = map[string]string{discoveryv1.LabelServiceName: s.Name}
 		for _, p := range s.Spec.Ports {
 			slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Port: &number})
 		}
 		out.pods, text = append(out.pods, name), text+document(slice)
 	}
-	out.manifests = text
+	out.objects = decodeAll[unstructured.Unstructured](t, text, "")
+	out.ingresses = decodeAll[networkingv1.Ingress](t, text, "Ingress")
+	out.setAges(c.sameAge)
 	return out
+}
+
+// setAges makes each Ingress a second younger than those before it with one of its hosts, and sorts the objects by age.
+func (c cluster) setAges(same bool) {
+	taken, ingresses := map[string]int64{}, c.ingresses
+	for _, o := range c.objects {
+		if o.GetKind() != "Ingress" {
+			continue
+		}
+		second, rules := int64(1), ingresses[0].Spec.Rules
+		for _, r := range rules {
+			second = max(second, taken[r.Host]+1)
+		}
+		for _, r := range rules {
+			if !same {
+				taken[r.Host] = second
+			}
+		}
+		o.SetCreationTimestamp(metav1.Unix(second, 0))
+		ingresses = ingresses[1:]
+	}
+	slices.SortStableFunc(c.objects, func(a, b *unstructured.Unstructured) int {
+		return a.GetCreationTimestamp().Compare(b.GetCreationTimestamp().Time)
+	})
 }
 
 // missingServices returns the Services that the case names and does not define. They have port 80, and those that the
@@ -209,9 +239,12 @@ func (c installation) missingServices(t *testing.T, text string, defined []*core
 // startMinato runs the source and the proxy. It reads the objects as files, so all are known before the first request.
 func startMinato(t *testing.T, c installation, objects cluster) *side {
 	t.Helper()
-	s := newSide(t, "minato", c, objects)
+	ns := netnstest.Namespace(t, "minato")
+	netnstest.Run(t, ns, "ip", "route", "add", "local", "0.0.0.0/0", "dev", "lo")
+	s := newSide(t, ns, proxyAddr, c, objects)
 	policy := c.policy
 	policy.TakeOverClass = cmp.Or(policy.TakeOverClass, "nginx")
+	check(t, policy.AddTakeOverDefault("proxy-body-size=1m")) // as `migrate ingress` advises
 	check(t, policy.AddTakeOverFlag(strings.Join(c.flags, "\n")))
 	builder := source.NewBuilder()
 	builder.Update(func(b *source.Batch) {
@@ -220,7 +253,9 @@ func startMinato(t *testing.T, c installation, objects cluster) *side {
 		}
 	})
 	var read file.Objects
-	check(t, read.Parse("the case", []byte(objects.manifests)))
+	for _, o := range objects.objects {
+		check(t, read.Parse(o.GetName(), must(o.MarshalJSON())))
+	}
 	read.Fill(builder)
 	s.snapshot = builder.Current()
 
@@ -240,7 +275,7 @@ func startMinato(t *testing.T, c installation, objects cluster) *side {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
-		if t.Failed() || *show {
+		if *show {
 			var text bytes.Buffer
 			for i := range s.snapshot.Ingresses() {
 				fmt.Fprintf(&text, "Ingress %s: warnings %q, protection %+v\n", i.Name, i.Findings, i.Protection)

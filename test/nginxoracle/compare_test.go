@@ -3,12 +3,13 @@
 package nginxoracle
 
 import (
+	"cmp"
 	"crypto/tls"
 	"fmt"
 	"io"
 	"maps"
-	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -16,7 +17,7 @@ import (
 	"minato/internal/route"
 )
 
-// installation is a case: the same settings for minato and for nginx, and requests to both.
+// installation is a case: the same settings for minato and for ingress-nginx, and requests to both.
 type installation struct {
 	// annotations, without their prefix, are those of the Ingress default/app, which sends app.test/ to the Service web.
 	// That Ingress is left out if annotations is nil and manifests has an Ingress.
@@ -30,16 +31,17 @@ type installation struct {
 	settings    route.Settings
 	ownPods     bool // minato serves no other class, as in the pods that the chart makes for one
 
-	nginx      directives
+	sameAge    bool        // of all Ingresses; otherwise the first one of a host is its oldest
+	logs       bool        // the access log is compared too, as the field "log"
+	masks      []string    // pairs of a text that differs from run to run, and its name
 	backendTLS *tls.Config // nil: backends have a certificate of testCA for backend.test, and ask for that of the client
 
-	requests []request
-	decoders map[string]func(io.Reader) io.Reader // by Content-Encoding; gzip is known
-	differs  differences                          // in at least one of the requests
+	requests   []request
+	decoders   map[string]func(io.Reader) io.Reader // by Content-Encoding; gzip is known
+	differs    differences                          // in at least one of the requests
+	mayProtect bool                                 // requests may differ by protectsMore, because they are random
+	differsAt  differences                          // the same by the host, in any field
 }
-
-// differences has reasons by the names of fields of an outcome. A name may be a pattern for path.Match.
-type differences map[string]string
 
 // outcome is everything that is compared, by fields such as "status", "header Vary", "body", "error", "web request",
 // "web header Host", "web body" and "web tls". The second request to the Service web has "web#2 request".
@@ -53,116 +55,150 @@ func (o outcome) String() string {
 	return text.String()
 }
 
-// compare runs a case beside the other cases.
+// compare runs a case. The original serves only one at a time.
 func compare(t *testing.T, c installation) {
 	t.Helper()
-	t.Parallel()
-	for _, problem := range c.run(t) {
-		t.Error(problem)
+	if *original == "" {
+		t.Parallel()
 	}
-}
-
-// run returns the differences that are not declared, and the declared ones that are gone.
-func (c installation) run(t *testing.T) (problems []string) {
-	t.Helper()
 	if len(c.requests) == 0 {
 		t.Fatal("the case has no requests")
 	}
 	objects := c.cluster(t)
-	nginx, minato := startNginx(t, c, objects), startMinato(t, c, objects)
-	seenInCase := map[string]bool{}
-	for n, r := range c.requests {
-		title, seen := fmt.Sprintf("request %d (%s)", n+1, r), map[string]bool{}
-		want, got := nginx.send(t, r), minato.send(t, r)
-		ownPage := removeSignatures(want, got)
-		for _, field := range slices.Sorted(maps.Keys(r.expect)) {
-			if want[field] != r.expect[field] {
-				problems = append(problems, fmt.Sprintf("%s: %s: nginx has %q, but the case expects %q", title, field,
-					want[field], r.expect[field]))
-			}
+	for _, problem := range c.judge(t, objects, c.observed(t, objects)) {
+		t.Error(problem)
+	}
+}
+
+// sendAll returns the outcomes of all requests. accessLog returns all lines so far.
+func (c installation) sendAll(t *testing.T, s *side, accessLog func() string) (all []outcome) {
+	masks, logged := strings.NewReplacer(append(slices.Clip(c.masks), s.addr+":", podAddr+":")...), ""
+	if c.logs {
+		logged = accessLog()
+	}
+	for _, r := range c.requests {
+		o := s.send(t, r)
+		if before := len(logged); c.logs {
+			logged = accessLog()
+			o["log"] = strings.Join(logLines(logged[before:]), "\n")
 		}
-		if want["error"] != "" && r.expect["error"] == "" {
-			problems = append(problems, fmt.Sprintf("%s: nginx gives %s", title, want["error"]))
+		for field, value := range o {
+			o[field] = abridged(field, masks.Replace(value))
 		}
-		both := maps.Clone(want)
-		maps.Copy(both, got)
-		for _, field := range slices.Sorted(maps.Keys(both)) {
-			if a, b := want.show(field), got.show(field); want[field] != got[field] || a != b {
-				if !r.differs.allow(field, seen) && !c.differs.allow(field, seenInCase) &&
-					!(ownPage && field == "header X-Content-Type-Options" && want[field] == "") {
-					problems = append(problems, fmt.Sprintf("%s: %s: nginx has %s, minato has %s", title, field, a, b))
-				}
-			}
-		}
-		problems = append(problems, r.differs.gone(title, seen)...)
+		all = append(all, o)
+	}
+	return all
+}
+
+// judge sends the requests to minato. It returns the differences that are not declared, and the declared ones that are
+// gone.
+func (c installation) judge(t *testing.T, objects cluster, observed []outcome) (problems []string) {
+	t.Helper()
+	minato, seenInCase, equal := startMinato(t, c, objects), map[string]bool{}, 0
+	for n, got := range c.sendAll(t, minato, func() string { minato.awaitIdle(t); return minato.accessLog.String() }) {
+		r, want := c.requests[n], observed[n]
+		title, seen, causes := fmt.Sprintf("request %d (%s)", n+1, r), map[string]bool{}, map[difference]bool{}
+		report := func(text string) { problems = append(problems, title+": "+text) }
 		if *show {
 			t.Logf("%s\nnginx:\n%sminato:\n%s", title, want, got)
 		}
+		who, expected := "nginx", want
+		if r.differs["*"] != "" { // nothing else would check minato
+			who, expected = "minato", got
+		}
+		for _, field := range slices.Sorted(maps.Keys(r.expect)) {
+			if strings.Replace(expected[field], "HTTP/1.0", "HTTP/1.1", 1) != r.expect[field] {
+				report(fmt.Sprintf("%s: %s has %q, but the case expects %q", field, who, expected[field], r.expect[field]))
+			}
+		}
+		if expected["error"] != "" && r.expect["error"] == "" {
+			report(who + " gives " + expected["error"])
+		}
+		if want.refuses() && got.forwarded() && !want.forwarded() {
+			report("minato lets in a client that nginx refuses")
+		}
+		removeSignatures(want, got)
+		for _, field := range want.unlike(got) {
+			cause := cmp.Or(r.differs.allow(field, seen), c.differs.allow(field, seenInCase), everywhere(field, want, got))
+			if cause == "" {
+				cause = c.differsAt.allow(r.host(), seenInCase)
+			}
+			if cause == "" && c.mayProtect && minato.protectsMore(r) {
+				cause = beginnings
+			}
+			if causes[cause] = true; cause == "" {
+				report(fmt.Sprintf("%s: nginx has %s, minato has %s", field, want.show(field), got.show(field)))
+			}
+		}
+		for cause := range causes {
+			if problem := cause.undocumented(minato, r); cause != "" && problem != "" {
+				report(problem)
+			}
+		}
+		if problems = append(problems, r.differs.gone(title, seen)...); len(causes) == 0 {
+			equal++
+		}
 	}
-	return append(problems, c.differs.gone("the case", seenInCase)...)
+	t.Logf("%d of %d requests are equal", equal, len(c.requests))
+	return slices.Concat(problems, c.differs.gone("the case", seenInCase), c.differsAt.gone("the case", seenInCase))
 }
 
-// removeSignatures removes the differences that all cases have. It reports whether nginx has sent a page of its own,
-// in place of which minato has a plain text that browsers must not take for anything else.
-func removeSignatures(nginx, minato outcome) (ownPage bool) {
-	if ownPage = strings.Contains(nginx["body"], "<center>nginx</center>"); ownPage {
+// unlike returns the fields in which two outcomes differ.
+func (o outcome) unlike(other outcome) []string {
+	both := maps.Clone(o)
+	maps.Copy(both, other)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(both)), func(f string) bool { return o.show(f) == other.show(f) })
+}
+
+// refuses reports whether the client lacks access.
+func (o outcome) refuses() bool {
+	return o["status"] == "401" || o["status"] == "403" || strings.Contains(o["header Location"], "//login.test")
+}
+
+// forwarded reports whether a backend has got the request. Its body is its name.
+func (o outcome) forwarded() bool { return o[o["body"]+" request"] != "" }
+
+// removeSignatures removes the differences that all cases have. In place of a page of nginx, minato has a plain text
+// that browsers must not take for anything else.
+func removeSignatures(nginx, minato outcome) {
+	if nginx["body"] == ownPage {
 		for _, field := range []string{"body", "header Content-Length", "header Content-Type"} {
 			delete(nginx, field)
 			delete(minato, field)
+		}
+		if nginx["header X-Content-Type-Options"] == "" {
+			delete(minato, "header X-Content-Type-Options")
 		}
 	}
 	maps.DeleteFunc(minato, func(field, value string) bool {
 		return field == "header Server" && value == "minato" && nginx[field] == "" || // ingress-nginx hides its name
 			strings.HasSuffix(field, " header X-Minato-Passes") // by which minato finds loops
 	})
-	return ownPage
 }
 
 func (o outcome) show(field string) string {
 	if value, has := o[field]; has {
-		return fmt.Sprintf("%.200q", value)
+		return strconv.Quote(value)
 	}
 	return "none"
 }
 
-// allow reports whether a field may differ, and records the patterns that say so.
-func (d differences) allow(field string, seen map[string]bool) (allowed bool) {
-	for pattern, reason := range d {
-		if matches, _ := path.Match(pattern, field); matches && reason != "" {
-			seen[pattern], allowed = true, true
-		}
-	}
-	return allowed
-}
-
-func (d differences) gone(title string, seen map[string]bool) (problems []string) {
-	for _, pattern := range slices.Sorted(maps.Keys(d)) {
-		if !seen[pattern] {
-			problems = append(problems, fmt.Sprintf("%s: the declared difference in %s is gone", title, pattern))
-		}
-	}
-	return problems
-}
-
 func TestTheOracleFindsDifferences(t *testing.T) {
 	t.Parallel()
-	got := installation{
-		nginx: directives{location: `more_set_headers "X-Out: 1"; proxy_set_header X-In 2;
-			if ($arg_deny) { return 403 "no"; }`},
-		requests: []request{
-			{url: "http://app.test/"},
-			{url: "http://app.test/", expect: outcome{"status": "201"},
-				differs: differences{"* X-*": "only nginx is told to add them", "body": "declared, but both are equal"}},
-			{url: "http://app.test/?deny=1", differs: differences{"header *": "nginx answers", "web *": "nginx answers"}},
-		},
-	}.run(t)
+	r := get("http://app.test/")
+	c := installation{requests: []request{r,
+		r.expecting("status", "201").differing(differences{"* X-Out": "not on the page", "body": hopByHop}),
+		r.differing(differences{"*": refusedValue})}}
+	more := usualOutcome(r, "web")
+	more["header X-Out"] = "1"
+	got := c.judge(t, c.cluster(t), []outcome{more, more, {"status": "403"}})
 	want := []string{
 		`request 1 (GET http://app.test/): header X-Out: nginx has "1", minato has none`,
-		`request 1 (GET http://app.test/): web header X-In: nginx has "2", minato has none`,
 		`request 2 (GET http://app.test/): status: nginx has "200", but the case expects "201"`,
+		`request 2 (GET http://app.test/): the page of differences lacks "not on the page"`,
 		`request 2 (GET http://app.test/): the declared difference in body is gone`,
-		`request 3 (GET http://app.test/?deny=1): body: nginx has "no", minato has "web"`,
-		`request 3 (GET http://app.test/?deny=1): status: nginx has "403", minato has "200"`,
+		`request 3 (GET http://app.test/): minato lets in a client that nginx refuses`,
+		`request 3 (GET http://app.test/): no finding names the difference "values that validation refuses"`,
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))

@@ -4,10 +4,6 @@ package nginxoracle
 
 import "testing"
 
-// viaBalancer does with directives what the template and the Lua code of ingress-nginx do with use-proxy-protocol.
-const viaBalancer = `set $pass_port $proxy_protocol_server_port;
-	if ($proxy_protocol_server_port = 443) { set $pass_access_scheme https; }`
-
 // balanced sends a request from a peer, which names a client and the port that the client has connected to.
 func (r request) balanced(peer, client, port string) request {
 	r.from, r.proxyHeader = peer, "PROXY TCP4 "+client+" 192.0.2.200 4711 "+port+"\r\n"
@@ -17,13 +13,6 @@ func (r request) balanced(peer, client, port string) request {
 func TestTheProxyProtocol(t *testing.T) {
 	const app, secure, realIP = "http://app.test/", "https://app.test/", "web header X-Real-Ip"
 	const balancer, client, cdn, claim = "10.0.0.1", "192.0.2.1", "10.9.9.9", "X-Forwarded-For: 198.51.100.1"
-	const trusted = "real_ip_recursive on; set_real_ip_from 10.0.0.0/8;"
-	const chain = `real_ip_header X-Forwarded-For-Proxy-Protocol;
-		geo $proxy_protocol_addr $is_proxy { 10.0.0.0/8 1; default 0; }
-		map $is_proxy $hops { 1 $http_x_forwarded_for; default $proxy_protocol_addr; }
-		more_set_input_headers "X-Forwarded-For-Proxy-Protocol: $hops";`
-	const full = `map $http_x_forwarded_for $full { "" $proxy_protocol_addr;
-		default "$http_x_forwarded_for, $proxy_protocol_addr"; }`
 	with := func(more ...string) map[string]string {
 		keys := map[string]string{"use-proxy-protocol": "true", "proxy-real-ip-cidr": "10.0.0.0/8"}
 		for _, key := range more {
@@ -31,12 +20,9 @@ func TestTheProxyProtocol(t *testing.T) {
 		}
 		return keys
 	}
-	const untrusted = "minato believes nothing in the header of a peer outside of proxy-real-ip-cidr"
-	const told = "minato says what is missing, and nginx only closes the connection"
-	helper := differences{"web header X-Forwarded-For-Proxy-Protocol": "ingress-nginx needs it for its own module"}
+	helper := differences{"web header X-Forwarded-For-Proxy-Protocol": proxyProtocol}
 	compareAll(t, map[string]installation{
 		"proxy-real-ip-cidr": {ownPods: true, keys: with(),
-			nginx: directives{listen: "proxy_protocol", http: trusted + "real_ip_header proxy_protocol;", location: viaBalancer},
 			requests: []request{get(app, claim).balanced(balancer, client, "80").expecting(realIP, client),
 				get(secure).balanced(balancer, client, "443").expecting(realIP, client),
 				request{url: secure, http2: true}.balanced(balancer, client, "443").expecting(realIP, client),
@@ -45,26 +31,25 @@ func TestTheProxyProtocol(t *testing.T) {
 				get(app).balanced(balancer, client, "443").expecting("web header X-Forwarded-Proto", "https"),
 				get(app).balanced(balancer, client, "8080").expecting("web header X-Forwarded-Port", "8080"),
 				get(app).balanced(clientAddr, client, "443").expecting("web header X-Forwarded-Proto", "https").differing(
-					differences{"web header X-Forwarded-P*": untrusted, "web header X-*Scheme": untrusted}),
+					differences{"web header X-Forwarded-P*": proxyProtocol, "web header X-*Scheme": proxyProtocol}),
 				{url: app, from: balancer, proxyHeader: "PROXY TCP6 2001:db8::1 2001:db8::2 4711 80\r\n",
 					expect: outcome{realIP: "2001:db8::1"}},
 				{url: app, from: balancer, proxyHeader: "PROXY UNKNOWN\r\n", expect: outcome{realIP: balancer},
-					differs: differences{"web header X-Forwarded-Port": "nginx knows no port then"}},
+					differs: differences{"web header X-Forwarded-Port": proxyProtocol}},
 				{url: app, from: balancer, expect: outcome{realIP: client},
 					proxyHeader: "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc0\x00\x02\xc8\x12\x67\x00\x50"},
 				get(secure).expecting("error", noHandshake),
-				get(app).expecting("error", noResponse).differing(differences{"error": told, "status": told, "body": told})}},
+				get(app).expecting("error", noResponse).differing(differences{"error": proxyProtocol, "status": proxyProtocol, "body": proxyProtocol})}},
 		"use-forwarded-headers": {ownPods: true, keys: with("use-forwarded-headers", "compute-full-forwarded-for"),
-			differs: helper, nginx: directives{listen: "proxy_protocol", http: trusted + chain + full,
-				location: viaBalancer + forwarded + "proxy_set_header X-Forwarded-For $full;"},
+			differs: helper,
 			requests: []request{get(app).balanced(balancer, client, "80").expecting(realIP, client),
 				get(app, claim).balanced(balancer, client, "80").expecting(realIP, client),
 				get(app, claim, "X-Forwarded-Proto: https").balanced(balancer, cdn, "80").expecting(realIP, "198.51.100.1"),
 				get(app, claim+", 10.1.1.1").balanced(balancer, cdn, "80").expecting(realIP, "198.51.100.1"),
 				get(app).balanced(balancer, cdn, "80").expecting(realIP, balancer).differing(
-					differences{realIP: "without X-Forwarded-For, minato keeps the client of the PROXY protocol"}),
+					differences{realIP: proxyProtocol}),
 				get(app, claim).balanced(clientAddr, cdn, "80").expecting(realIP, clientAddr).differing(
-					differences{"web header X-Forwarded-For": untrusted})}},
+					differences{"web header X-Forwarded-For": proxyProtocol})}},
 	})
 }
 

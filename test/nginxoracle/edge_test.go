@@ -3,16 +3,8 @@
 package nginxoracle
 
 import (
-	"strings"
 	"testing"
 )
-
-// forwarded does with directives what the Lua code of ingress-nginx does with use-forwarded-headers.
-const forwarded = `
-	if ($http_x_forwarded_proto) { set $pass_access_scheme $http_x_forwarded_proto; }
-	if ($http_x_forwarded_port) { set $pass_port $http_x_forwarded_port; }
-	if ($http_x_forwarded_host ~ ^([^,]+)) { set $best_http_host $1; }
-`
 
 func get(url string, header ...string) request { return request{url: url, header: header} }
 
@@ -31,6 +23,9 @@ func (r request) differing(d differences) request {
 	return r
 }
 
+// unlikeNginx lets all fields differ. The request then expects something of minato.
+func (r request) unlikeNginx(d difference) request { return r.differing(differences{"*": d}) }
+
 func compareAll(t *testing.T, cases map[string]installation) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) { compare(t, c) })
@@ -39,7 +34,6 @@ func compareAll(t *testing.T, cases map[string]installation) {
 
 func TestWhoTheClientIs(t *testing.T) {
 	const app, realIP = "http://app.test/", "web header X-Real-Ip"
-	const recursive = "real_ip_header X-Forwarded-For; real_ip_recursive on;"
 	claims := []string{"X-Forwarded-For: 192.0.2.1, 10.1.1.1", "X-Forwarded-Proto: https", "X-Forwarded-Port: 8443",
 		"X-Forwarded-Host: shop.test, inner.test", "X-Real-IP: 192.0.2.9", "X-Scheme: https"}
 	inner := func(r request) request {
@@ -49,9 +43,8 @@ func TestWhoTheClientIs(t *testing.T) {
 	compareAll(t, map[string]installation{
 		"nobody is believed": {requests: []request{get(app, claims...).expecting(realIP, clientAddr),
 			get(app, "Forwarded: for=192.0.2.1").differing(differences{
-				"web header Forwarded": "minato removes it, because backends may trust it"})}},
+				"web header Forwarded": trustedHeaders})}},
 		"use-forwarded-headers": {keys: map[string]string{"use-forwarded-headers": "true"},
-			nginx: directives{http: recursive + "set_real_ip_from 0.0.0.0/0;", location: forwarded},
 			requests: []request{get(app, claims...).expecting(realIP, "192.0.2.1"), get(app),
 				get(app, "X-Forwarded-Proto: https"), get(app, "X-Forwarded-For: 192.0.2.1:4711"),
 				get(app, "X-Forwarded-For: unknown, 192.0.2.1"), get(app, "X-Forwarded-For: 192.0.2.1, unknown"),
@@ -59,23 +52,16 @@ func TestWhoTheClientIs(t *testing.T) {
 				get(app, "X-Forwarded-Proto: wss")}},
 		"proxy-real-ip-cidr": {keys: map[string]string{"use-forwarded-headers": "true", "proxy-real-ip-cidr": "10.0.0.0/8",
 			"compute-full-forwarded-for": "true"},
-			nginx: directives{location: forwarded + "proxy_set_header X-Forwarded-For $full;", http: recursive +
-				`set_real_ip_from 10.0.0.0/8;
-				map $http_x_forwarded_for $full { "" $realip_remote_addr; default "$http_x_forwarded_for, $realip_remote_addr"; }`},
 			requests: []request{get(app, claims...).expecting(realIP, clientAddr), inner(get(app)),
 				inner(get(app, claims...)).expecting(realIP, "192.0.2.1"),
 				inner(get(app, "X-Forwarded-For: 192.0.2.5, 192.0.2.1")).expecting(realIP, "192.0.2.1"),
 				inner(get(app, "X-Forwarded-For: 10.2.2.2, 10.1.1.1")).expecting(realIP, "10.2.2.2")}},
 		"enable-real-ip with a list": {annotations: map[string]string{"allowlist-source-range": "192.0.2.0/24"},
 			keys: map[string]string{"enable-real-ip": "true", "forwarded-for-header": "CF-Connecting-IP"},
-			nginx: directives{http: "real_ip_header CF-Connecting-IP; real_ip_recursive on; set_real_ip_from 0.0.0.0/0;",
-				location: `allow 192.0.2.0/24; deny all; proxy_set_header X-Original-Forwarded-For $http_cf_connecting_ip;`},
 			requests: []request{get(app, claims...).expecting("status", "403"),
 				get(app, append([]string{"CF-Connecting-IP: 192.0.2.7"}, claims...)...).expecting(realIP, "192.0.2.7")}},
 		"force-ssl-redirect behind a proxy": {
 			keys: map[string]string{"use-forwarded-headers": "true", "force-ssl-redirect": "true"},
-			nginx: directives{http: recursive + "set_real_ip_from 0.0.0.0/0;", location: forwarded +
-				`if ($pass_access_scheme = http) { return 308 https://$best_http_host$without_slash; }`},
 			requests: []request{get(app+"a?b").expecting("status", "308"), get(app+"a", "X-Forwarded-Host: shop.test"),
 				get(app, "X-Forwarded-Proto: https").expecting("status", "200"),
 				get("https://app.test/a", "X-Forwarded-Proto: http").expecting("status", "308"),
@@ -94,95 +80,63 @@ func TestHeadersOfAClass(t *testing.T) {
 			get(app, odd...).expecting("web header X_under", ""), get("https://unknown.test/").expecting("status", "404"),
 			get(app, "Proxy: evil", "TE: gzip", "Keep-Alive: 5", "X-Twice: 1", "X-Twice: 2", "X-Empty:"),
 			get(app, "Proxy-Authorization: Basic YTpi").differing(differences{
-				"web header Proxy-Authorization": "it is only for the next hop (RFC 9110)"})}},
+				"web header Proxy-Authorization": hopByHop})}},
 		"hsts": {keys: map[string]string{"hsts-max-age": "60", "hsts-include-subdomains": "false", "hsts-preload": "true"},
-			nginx:    directives{location: `set $hsts "max-age=60; preload";`},
 			requests: []request{get(secure).expecting(hsts, "max-age=60; preload"), get(app).expecting(hsts, "")}},
 		"no hsts": {keys: map[string]string{"hsts": "false"},
-			nginx:    directives{location: `set $hsts "";`},
 			requests: []request{get(secure).expecting(hsts, "")}},
 		"added and hidden": {
 			keys: map[string]string{"add-headers": "default/out", "proxy-set-headers": "default/in",
 				"hide-headers": "X-Powered-By", "proxy-add-original-uri-header": "true", "generate-request-id": "false"},
 			manifests: configMap("out", map[string]string{"X-Frame-Options": "SAMEORIGIN", "X-Host": "$host"}) +
 				configMap("in", map[string]string{"X-Via": "$scheme $remote_addr", "X-Gone": ""}),
-			nginx: directives{
-				http: `more_set_headers "X-Frame-Options: SAMEORIGIN" "X-Host: $host"; proxy_hide_header X-Powered-By;`,
-				location: `proxy_set_header X-Via "$scheme $remote_addr"; proxy_set_header X-Gone "";
-					proxy_set_header X-Original-URI $request_uri; proxy_set_header X-Request-ID $http_x_request_id;`},
 			requests: []request{get(app+"a?b", "X-Gone: 1", "X-Via: me").answered(talkative).expecting("header X-Powered-By", ""),
 				get(app, "X-Request-ID: mine").answered(answer{status: 500}),
 				get("http://unknown.test/").expecting("header X-Host", "unknown.test")}},
 		"the backend's name": {keys: map[string]string{"allow-backend-server-header": "true", "server-tokens": "true"},
-			nginx:    directives{http: "proxy_pass_header Server;", without: "more_clear_headers Server;"},
 			requests: []request{get(app).answered(talkative).expecting("header Server", "gunicorn")}},
 		"underscores": {keys: map[string]string{"enable-underscores-in-headers": "true"},
-			nginx: directives{http: "underscores_in_headers on;"},
 			requests: []request{get(app, odd...).expecting("web header X_under", "1"),
-				get(app, "X_Real_IP: 192.0.2.1").differing(differences{"web header X_real_ip": "CGI takes it for X-Real-IP"})}},
+				get(app, "X_Real_IP: 192.0.2.1").differing(differences{"web header X_real_ip": trustedHeaders})}},
 		"invalid names": {keys: map[string]string{"ignore-invalid-headers": "false"},
-			nginx:    directives{http: "ignore_invalid_headers off;"},
 			requests: []request{get(app, odd...).expecting("web header X.dot", "2")}},
 		"blocked clients": {keys: map[string]string{"block-user-agents": `~*bot, "Bad One"`, "block-cidrs": "192.0.2.0/24"},
-			nginx: directives{http: `map $http_user_agent $blocked { ~*bot 1; "Bad One" 1; } deny 192.0.2.0/24;`,
-				server: "if ($blocked) { return 403; }"},
 			requests: []request{get(app, "User-Agent: aBot").expecting("status", "403"), get(app, "User-Agent: bad one"),
 				get(app, "User-Agent: Bad One 2").expecting("status", "200"),
 				{url: app, from: "192.0.2.1", expect: outcome{"status": "403"}}}},
 	})
 }
 
-// errorPage is the location by which ingress-nginx asks a default backend.
-func errorPage(code, service string) string {
-	return `location @error` + code + ` { rewrite (.*) / break; proxy_pass http://` + service + `;
-		proxy_intercept_errors off;
-		proxy_set_header Host $best_http_host; proxy_set_header X-Code ` + code + `; proxy_set_header X-Format $http_accept;
-		proxy_set_header X-Original-URI $request_uri; proxy_set_header X-Namespace default;
-		proxy_set_header X-Ingress-Name app; proxy_set_header X-Service-Name web; proxy_set_header X-Service-Port 80;
-		proxy_set_header X-Request-ID $req_id; proxy_set_header X-Forwarded-For $remote_addr; }`
-}
-
 func TestErrorPages(t *testing.T) {
 	const app = "http://app.test/"
-	const intercept = "proxy_intercept_errors on; error_page 404 = @error404; error_page 403 = @error403;"
 	failing := func(r request, status int) request {
 		r.answers = answers{"web": {status: status, header: []string{"X-Own: 1"}, body: "failed"},
 			"pages": {status: status, body: "page"}}
 		return r
 	}
-	usual := differences{"pages header X-*Scheme": "the default backend gets the same headers as any other",
-		"pages header X-Forwarded-[HP]*": "the same", "pages header X-Real-Ip": "the same",
-		"pages request": "nginx asks it over HTTP/1.0"}
-	pages := errorPage("404", "pages") + errorPage("403", "pages")
 	compareAll(t, map[string]installation{
 		"of the class": {keys: map[string]string{"custom-http-errors": "404,403", "block-cidrs": "192.0.2.0/24"},
-			flags: []string{"--default-backend-service=default/pages"}, services: []string{"pages"}, differs: usual,
-			nginx: directives{http: intercept + "deny 192.0.2.0/24;", server: pages},
+			flags: []string{"--default-backend-service=default/pages"}, services: []string{"pages"},
 			requests: []request{failing(get(app+"a?b", "Accept: text/html"), 404).expecting("body", "page"),
 				failing(get(app), 500).expecting("body", "failed"),
 				get(app).answered(answer{status: 404}).expecting("status", "200")}},
-		"of an Ingress": {services: []string{"pages"}, differs: usual, annotations: map[string]string{
+		"of an Ingress": {services: []string{"pages"}, annotations: map[string]string{
 			"custom-http-errors": "404,403", "default-backend": "pages", "denylist-source-range": "192.0.2.0/24"},
-			nginx: directives{server: pages, location: intercept + "deny 192.0.2.0/24;"},
 			requests: []request{failing(get(app), 404).expecting("body", "page"),
 				failing(request{url: app, from: "192.0.2.1"}, 403).expecting("body", "page"),
 				failing(request{url: app, method: "POST", body: "text"}, 404).expecting("pages body", "text"),
-				failing(get("https://app.test/"), 404).differing(differences{
-					"header Strict-Transport-Security": "ingress-nginx leaves it out on error pages"})}},
-		"only for errors of the proxy": {services: []string{"pages"}, differs: usual, annotations: map[string]string{
+				failing(get("https://app.test/"), 404)}},
+		"only for errors of the proxy": {services: []string{"pages"}, annotations: map[string]string{
 			"custom-http-errors": "404,403", "default-backend": "pages", "denylist-source-range": "192.0.2.0/24",
 			"disable-proxy-intercept-errors": "true"},
-			nginx: directives{server: pages,
-				location: strings.Replace(intercept, "errors on", "errors off", 1) + "deny 192.0.2.0/24;"},
 			requests: []request{failing(get(app), 404).expecting("body", "failed"),
 				failing(request{url: app, from: "192.0.2.1"}, 403).expecting("body", "page")}},
 		"unknown hosts": {flags: []string{"--default-backend-service=default/pages"}, services: []string{"pages"},
-			nginx:    directives{servers: []server{{name: "_", locations: []location{{"/", "pages", ""}}}}},
 			requests: []request{get("http://unknown.test/a?b").expecting("body", "pages"), get("https://unknown.test/")}},
 		"backends that fail": {manifests: ingress("app", nil, "app.test Prefix / web", "app.test Prefix /down down",
 			"app.test Prefix /empty empty"),
-			nginx: directives{locations: []location{{"/down", "down", ""}, {"/empty", "", "return 503;"}}},
 			requests: []request{get(app+"down").expecting("status", "502"), get(app+"empty").expecting("status", "503"),
-				get(app).answered(answer{raw: "HTTP/1.1 200 OK\r\nCut"}).expecting("status", "502")}},
+				get(app).answered(answer{raw: "HTTP/1.1 200 OK\r\nCut"}).expecting("status", "502").
+					differing(differences{"web#*": attemptsAtOne})}},
 	})
 }

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -38,14 +36,7 @@ func (s *side) logged(t *testing.T) []string {
 	return logLines(s.accessLog.String())
 }
 
-// ingressVariables are those that the template of ingress-nginx sets for the Ingress default/app.
-const ingressVariables = `set $namespace default; set $ingress_name app; set $service_name web; set $service_port 80;
-	set $location_path /; set $proxy_upstream_name default-web-80; set $proxy_alternative_upstream_name "";`
-
 func TestAccessLog(t *testing.T) {
-	const usual = `$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" ` +
-		`"$http_user_agent" $request_length $request_time [$proxy_upstream_name] [$proxy_alternative_upstream_name] ` +
-		`$upstream_addr $upstream_response_length $upstream_response_time $upstream_status $req_id`
 	const many = `{"t": "$time_iso8601 $msec", "in": "$request_method $scheme $host $request_uri $uri $is_args $args ` +
 		`$server_protocol $server_name $server_port $https $content_type $content_length $arg_q $cookie_c $remote_user ` +
 		`$http_user_agent $http_x_none $realip_remote_addr $proxy_protocol_addr $proxy_add_x_forwarded_for",' '` +
@@ -61,80 +52,41 @@ func TestAccessLog(t *testing.T) {
 		{url: "http://app.test/static/a.css", method: "HEAD"},
 		{url: "http://unknown.test/"},
 	}
-	for name, c := range map[string]struct {
-		keys        map[string]string
-		annotations map[string]string
-		nginx       directives // with the log that ingress-nginx would have
-		requests    []request
-		lines       int
-	}{
-		"by default": {nginx: directives{http: `log_format f '` + usual + `';`, server: "access_log log f;"}, lines: 3},
-		"a format": {keys: map[string]string{"log-format-upstream": many},
-			nginx: directives{http: `log_format f '` + many + `';`, server: "access_log log f;"}, lines: 3},
-		"JSON": {keys: map[string]string{"log-format-upstream": many, "log-format-escape-json": "true"},
-			nginx: directives{http: `log_format f escape=json '` + many + `';`, server: "access_log log f;"}, lines: 3},
+	for name, c := range map[string]installation{
+		"by default": {},
+		"a format":   {keys: map[string]string{"log-format-upstream": many}},
+		"JSON":       {keys: map[string]string{"log-format-upstream": many, "log-format-escape-json": "true"}},
 		"no escapes": {keys: map[string]string{"log-format-upstream": "$http_user_agent", "log-format-escape-none": "true"},
-			nginx:    directives{http: `log_format f escape=none $http_user_agent;`, server: "access_log log f;"},
-			requests: requests[:1], lines: 1},
-		"skipped": {keys: map[string]string{"log-format-upstream": "$uri", "skip-access-log-urls": "/healthz, ~^/static/"},
-			nginx: directives{server: "access_log log f if=$wanted;",
-				http: `log_format f $uri; map $request_uri $wanted { /healthz 0; ~^/static/ 0; default 1; }`}, lines: 1},
+			requests: requests[:1]},
+		"skipped": {keys: map[string]string{"log-format-upstream": "$uri", "skip-access-log-urls": "/healthz, ~^/static/"}},
 		"unknown hosts": {keys: map[string]string{"log-format-upstream": "$host $status $server_name $upstream_addr",
-			"enable-access-log-for-default-backend": "true"}, lines: 4,
-			nginx: directives{http: `log_format f '$host $status $server_name $upstream_addr'; access_log log f;`}},
+			"enable-access-log-for-default-backend": "true"},
+			requests: append(requests[:3:3], requests[3].expecting("log", "unknown.test 404 _ -").unlikeNginx(loggedUpstream))},
+		"a path without a rule": {keys: pairs("log-format-upstream=$status [$namespace/$ingress_name] [$service_name] " +
+			"$proxy_upstream_name"), requests: []request{get("http://other.test/")}},
 		"a backend that refuses": {keys: map[string]string{"log-format-upstream": failures},
-			annotations: map[string]string{}, requests: []request{{url: "http://app.test/down"}}, lines: 1,
-			nginx: directives{http: `log_format f '` + failures + `';`, server: "access_log log f;",
-				locations: []location{{"/down", "down", ""}}}},
+			requests: []request{get("http://app.test/down").expecting("log", "502|502|0|-|-|_|10.244.1.1:18002").
+				unlikeNginx(attemptsAtOne)}},
 		"the PROXY protocol": {keys: map[string]string{"log-format-upstream": balanced, "use-proxy-protocol": "true"},
-			requests: []request{{url: "https://app.test/", proxyHeader: "PROXY TCP4 192.0.2.1 192.0.2.2 4711 443\r\n"}},
-			lines:    1, nginx: directives{listen: "proxy_protocol", server: "access_log log f;",
-				http: `log_format f '` + balanced + `'; real_ip_header proxy_protocol; set_real_ip_from 0.0.0.0/0;`}},
-		"two attempts": {keys: map[string]string{"log-format-upstream": attempts},
-			requests: []request{{url: "http://app.test/twice"}}, lines: 1,
-			nginx: directives{server: "access_log log f;", locations: []location{{"/twice", "twice", ""}},
-				http: `log_format f '` + attempts + `'; upstream twice { server 10.9.0.1:1; server 10.9.0.2:1; }`}},
-		"a timeout": {keys: map[string]string{"log-format-upstream": failures, "proxy-read-timeout": "1"},
-			requests: []request{{url: "http://app.test/", answers: answers{"web": {delay: time.Hour}}}}, lines: 1,
-			nginx: directives{http: `log_format f '` + failures + `';`, server: "access_log log f;",
-				location: "proxy_read_timeout 1s;"}},
+			requests: []request{{url: "https://app.test/", proxyHeader: "PROXY TCP4 192.0.2.1 192.0.2.2 4711 443\r\n"}}},
+		"two attempts": {keys: map[string]string{"log-format-upstream": attempts, "proxy-next-upstream-tries": "2"},
+			requests: []request{{url: "http://app.test/twice"}}},
+		"a timeout": {keys: map[string]string{"log-format-upstream": failures, "proxy-read-timeout": "1",
+			"proxy-next-upstream": "error"},
+			requests: []request{{url: "http://app.test/", answers: answers{"web": {delay: time.Hour}}}}},
 		"an error page": {keys: map[string]string{"log-format-upstream": failures},
 			annotations: map[string]string{"custom-http-errors": "404", "default-backend": "pages"},
-			requests:    requests[1:2], lines: 1,
-			nginx: directives{http: `log_format f '` + failures + `';`,
-				server:   "access_log log f; location @page { rewrite (.*) / break; proxy_pass http://pages; }",
-				location: "proxy_intercept_errors on; error_page 404 = @page;"}},
+			requests:    requests[1:2]},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c.nginx.location += ingressVariables
-			both := installation{keys: c.keys, annotations: map[string]string{}, nginx: c.nginx, services: []string{"pages"},
-				manifests: ingress("broken", nil, "app.test Prefix /down down", "app.test Prefix /twice twice") + twoRefusing}
-			both.ownPods = true // so that the class decides about the PROXY protocol
-			if c.annotations != nil {
-				both.annotations = c.annotations
-			}
-			objects := both.cluster(t)
-			nginx, minato := startNginx(t, both, objects), startMinato(t, both, objects)
+			c.manifests = ingress("app", c.annotations, "app.test Prefix / web", "other.test Prefix /a web") +
+				ingress("broken", nil, "app.test Prefix /down down", "app.test Prefix /twice twice") + twoRefusing
+			c.annotations, c.services, c.logs = nil, []string{"pages"}, true
+			c.ownPods = true // so that the class decides about the PROXY protocol
 			if c.requests == nil {
 				c.requests = requests
 			}
-			for _, r := range c.requests {
-				nginx.send(t, r)
-				minato.send(t, r)
-			}
-			var want []string
-			await(t, "nginx has written its log", func() bool {
-				text, err := os.ReadFile(filepath.Join(nginx.dir, "log"))
-				check(t, err)
-				want = logLines(string(text))
-				return len(want) >= c.lines
-			})
-			if got := minato.logged(t); !slices.Equal(got, want) {
-				t.Errorf("minato:\n%s\nnginx:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
-			} else if *show {
-				t.Log("both: " + strings.Join(got, "\nboth: "))
-			}
+			compare(t, c)
 		})
 	}
 }
@@ -149,7 +101,7 @@ apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: {name: twice, labels: {kubernetes.io/service-name: twice}}
 addressType: IPv4
-endpoints: [{addresses: [10.9.0.1]}, {addresses: [10.9.0.2]}]
+endpoints: [{addresses: [192.0.2.8]}, {addresses: [192.0.2.9]}]
 ports: [{name: http, port: 1}]
 `
 )
@@ -167,8 +119,6 @@ spec: {controller: minato.io/ingress}
 		installation
 		want []string
 	}{
-		"a path without a rule": {installation{keys: format, manifests: ingress("a", nil, "app.test Prefix /a web")},
-			[]string{"/ 404 [] upstream-default-backend [] -"}},
 		"a canary": {installation{keys: format, annotations: map[string]string{}, manifests: ingress("new",
 			map[string]string{"canary": "true", "canary-weight": "100"}, "app.test Prefix / next")},
 			[]string{"/ 200 [app] default-web-80 [default-next-80] -"}},

@@ -6,11 +6,10 @@ import "testing"
 
 const theme = "theme.default.svc.cluster.local"
 
-// passing is snippets with the Service theme, whose name nginx could not look up.
+// passing is snippets with the Service theme.
 func passing(server, location string, requests ...request) installation {
 	c := snippets(server, location, requests...)
 	c.services = []string{"theme"}
-	c.nginx.http = "proxy_http_version 1.1; upstream " + theme + " { server " + podAddr(1) + ":8080; }"
 	return c
 }
 
@@ -58,8 +57,8 @@ func TestProxyPassHeadersAndAccess(t *testing.T) {
 		"proxy_set_header X-Rule 1; deny 192.0.2.1;",
 		passed("/plain", "theme", "/in", "X-Own: 1").also("theme header X-Server", "1").sentFrom("192.0.2.1"),
 		passed("/plain", "theme", "/in", "X-Forwarded-For: 10.0.0.1", "X-Forwarded-User: a", "X-Real-IP: 10.0.0.1").
-			differing(differences{"theme header X-Forwarded-For": "forged", "theme header X-Forwarded-User": "forged",
-				"theme header X-Real-Ip": "forged"}),
+			differing(differences{"theme header X-Forwarded-For": trustedHeaders,
+				"theme header X-Forwarded-User": trustedHeaders, "theme header X-Real-Ip": trustedHeaders}),
 		passed("/own", "theme", "/own").sentFrom("192.0.2.2").also("theme header Host", "app.test"),
 		ask("/own", "403"),
 		passed("/tls", "192.0.2.9", "/tls"),
@@ -73,8 +72,8 @@ func TestProxyPassWithinAPath(t *testing.T) {
 		if ($arg_beta) { proxy_pass http://`+theme+`; }
 		location /css { proxy_set_header X-Own 1; proxy_pass http://`+theme+`/in; }`,
 		passed("/a?beta=1", "theme", "/a?beta=1").also("theme header Host", "app.test"),
-		passed("/css/a", "theme", "/in/a").also("theme header Host", theme), ask("/a", "/a"),
-		ask("/a?beta=1", "403").sentFrom("192.0.2.1"), ask("/css", "403").sentFrom("192.0.2.1")))
+		passed("/css/a", "theme", "/in/a").also("theme header Host", theme).unlikeNginx(failsThere), ask("/a", "/a"),
+		ask("/a?beta=1", "403").sentFrom("192.0.2.1"), ask("/css", "403").sentFrom("192.0.2.1").unlikeNginx(failsThere)))
 }
 
 func TestSubFilter(t *testing.T) {
@@ -87,7 +86,7 @@ func TestSubFilter(t *testing.T) {
 	head := page("text/html", "a", "")
 	head.method = "HEAD"
 	compressed := snippets("", "sub_filter a b;", page("text/html", "aa", "ba").also("header Content-Encoding", "gzip"))
-	compressed.keys, compressed.nginx.http = map[string]string{"use-gzip": "true"}, "gzip on; gzip_vary on;"
+	compressed.keys = map[string]string{"use-gzip": "true"}
 	compareAll(t, map[string]installation{
 		"once": snippets("", `proxy_set_header Accept-Encoding ""; sub_filter '</body>' '<a href="//$host"></body>';
 			sub_filter a b;`,
@@ -108,7 +107,6 @@ func TestProxyPassKeepsBlockedClientsOut(t *testing.T) {
 	c := passing(`location /css { proxy_pass http://`+theme+`; }`, "",
 		passed("/css", "theme", "/css"), ask("/css", "403").sentFrom("192.0.2.1"))
 	c.keys = map[string]string{"block-cidrs": "192.0.2.0/24"}
-	c.nginx.http += "deny 192.0.2.0/24;"
 	compare(t, c)
 }
 
@@ -117,11 +115,9 @@ func TestProxyPassWithinAPathAsksForAuthentication(t *testing.T) {
 	unknown := ask("/css", "401")
 	unknown.answers = answers{"auth": {status: 401}}
 	c := passing("", `location /css { proxy_set_header X-Own 1; proxy_pass http://`+theme+`; }`,
-		passed("/css", "theme", "/css"), ask("/css", "403", "X-Bad: 1"), unknown)
+		passed("/css", "theme", "/css").unlikeNginx(failsThere), ask("/css", "403", "X-Bad: 1").unlikeNginx(failsThere),
+		unknown.unlikeNginx(failsThere))
 	c.services, c.annotations["auth-snippet"] = append(c.services, "auth"), refuses
-	c.annotations["auth-url"] = "http://auth.default.svc/check"
-	c.nginx.location += "auth_request /check;"
-	c.nginx.server = `location = /check { internal; ` + refuses + ` proxy_pass http://auth; }`
-	c.differs = differences{"auth header *": "other cases compare the question"}
+	c.annotations["auth-url"] = "http://auth.default.svc.cluster.local/check"
 	compare(t, c)
 }

@@ -37,12 +37,28 @@ type request struct {
 	certificate *tls.Certificate // of the client
 	tls         *tls.Config      // for versions and ciphers
 
+	note    string // for the reader of a recording
 	answers answers
-	expect  outcome // fields that nginx must give, so that two equal mistakes do not pass; "" for one that is absent
+	mirror  string // a Service whose copy of the request is awaited
+	// expect has fields of the original, or of minato if all may differ, so that a case tests what it means to.
+	expect  outcome
 	differs differences
 }
 
-func (r request) String() string { return cmp.Or(r.method, "GET") + " " + r.url }
+func (r request) String() string {
+	return strings.TrimSpace(cmp.Or(r.method, "GET") + " " + r.url + " " + r.note)
+}
+
+func (r request) parts() (scheme, host, target string) {
+	scheme, rest, _ := strings.Cut(r.url, "://")
+	host, target, _ = strings.Cut(rest, "/")
+	return scheme, host, "/" + target
+}
+
+func (r request) host() string {
+	_, host, _ := r.parts()
+	return host
+}
 
 // The values of the field "error".
 const noHandshake, noResponse, brokenBody = "no handshake", "no response", "broken body"
@@ -66,6 +82,11 @@ func (s *side) send(t *testing.T, r request) outcome {
 	s.answers, s.received = r.answers, outcome{}
 	s.mu.Unlock()
 	out := s.exchange(t, r)
+	await(t, "the mirror has its copy", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return r.mirror == "" || s.received[r.mirror+" request"] != ""
+	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.Copy(out, s.received)
@@ -74,13 +95,12 @@ func (s *side) send(t *testing.T, r request) outcome {
 
 func (s *side) exchange(t *testing.T, r request) outcome {
 	t.Helper()
-	scheme, rest, _ := strings.Cut(r.url, "://")
-	host, target, _ := strings.Cut(rest, "/")
+	scheme, host, target := r.parts()
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(cmp.Or(r.from, clientAddr))}}
 	var conn net.Conn
 	check(t, s.ns.Do(func() (err error) {
 		port := cmp.Or(r.port, map[string]int{"http": 80, "https": 443}[scheme])
-		conn, err = dialer.Dial("tcp4", fmt.Sprint(proxyAddr, ":", port))
+		conn, err = dialer.Dial("tcp4", fmt.Sprint(s.addr, ":", port))
 		return err
 	}))
 	defer conn.Close()
@@ -93,7 +113,7 @@ func (s *side) exchange(t *testing.T, r request) outcome {
 		}
 		conn = secure
 	}
-	response, err := r.roundTrip(conn, host, "/"+target)
+	response, err := r.roundTrip(conn, host, target)
 	if err != nil {
 		return outcome{"error": noResponse}
 	}

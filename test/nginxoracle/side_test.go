@@ -26,20 +26,20 @@ import (
 	"minato/internal/sys/netns/netnstest"
 )
 
-var show = flag.Bool("show", false, "print the configuration of nginx and all outcomes")
+var show = flag.Bool("show", false, "print all outcomes, and the findings and the log of minato")
 
 const (
 	proxyAddr   = "172.30.0.11"
 	clientAddr  = "203.0.113.7"
-	backendPort = 8080 // speaks HTTP/1.1, HTTP/2 without TLS, and HTTPS
+	machineAddr = "192.0.2.9" // a backend outside of the cluster, at port 8080
 )
 
-// side is nginx or minato with its backends, in a namespace where every IPv4 address is local.
+// side is ingress-nginx or minato, with backends that speak HTTP/1.1, HTTP/2 without TLS, and HTTPS.
 type side struct {
 	ns       netns.NS
 	decoders map[string]func(io.Reader) io.Reader
 
-	dir       string // of nginx
+	addr      string // of the proxy
 	proxy     *proxy.Server
 	snapshot  *model.Snapshot
 	accessLog lockedBuffer // of minato
@@ -63,15 +63,14 @@ type answer struct {
 	then    *answer       // for the following requests to this Service
 }
 
-func newSide(t *testing.T, name string, c installation, objects cluster) *side {
-	s := &side{ns: netnstest.Namespace(t, name), decoders: c.decoders, received: outcome{}}
-	netnstest.Run(t, s.ns, "ip", "route", "add", "local", "0.0.0.0/0", "dev", "lo")
-	services := map[string]string{}
+func newSide(t *testing.T, ns netns.NS, addr string, c installation, objects cluster) *side {
+	s := &side{ns: ns, addr: addr, decoders: c.decoders, received: outcome{}}
+	services := map[int]string{8080: machineAddr}
 	for n, service := range objects.pods {
-		services[podAddr(n)] = service
+		if service != refusingService {
+			services[firstPodPort+n] = service
+		}
 	}
-	l, err := s.ns.Listen(t.Context(), "tcp4", fmt.Sprint(":", backendPort))
-	check(t, err)
 	secure := c.backendTLS
 	if secure == nil {
 		secure = &tls.Config{Certificates: []tls.Certificate{*serverKeys().pair()}, ClientAuth: tls.RequestClientCert}
@@ -80,12 +79,15 @@ func newSide(t *testing.T, name string, c installation, objects cluster) *side {
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			conn := r.Context().Value(connKey{}).(*eitherConn)
-			address, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-			s.record(cmp.Or(services[address], address), conn, r).write(w, r)
+			s.record(services[conn.LocalAddr().(*net.TCPAddr).Port], conn, r).write(w, r)
 		})}
 	backends.Protocols.SetHTTP1(true)
 	backends.Protocols.SetUnencryptedHTTP2(true)
-	go backends.Serve(eitherListener{l, secure}) // until it is closed
+	for port := range services {
+		l, err := ns.Listen(t.Context(), "tcp4", fmt.Sprint(map[int]string{8080: machineAddr}[port], ":", port))
+		check(t, err)
+		go backends.Serve(eitherListener{l, secure}) // until it is closed
+	}
 	t.Cleanup(func() { backends.Close() })
 	return s
 }

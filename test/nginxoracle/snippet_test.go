@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// snippets returns a case in which both sides get the same text.
+// snippets returns a case with a server-snippet and a configuration-snippet.
 func snippets(server, location string, requests ...request) installation {
 	return installation{annotations: map[string]string{"server-snippet": server, "configuration-snippet": location},
-		nginx: directives{server: server, location: location}, requests: requests}
+		requests: requests}
 }
 
 // ask returns a request for a path of app.test. want is the status, or else the target that the Service web gets.
@@ -34,11 +34,19 @@ func (r request) answeredWith(status int, header ...string) request {
 
 func TestSnippetsThatOnlyTune(t *testing.T) {
 	compare(t, snippets("large_client_header_buffers 4 16k; server_tokens off; client_max_body_size 1;",
-		"chunked_transfer_encoding off; proxy_read_timeout 1h; client_max_body_size 10;",
-		ask("/", "/"),
-		request{url: "http://app.test/", method: "POST", body: "small", expect: outcome{"status": "200"}},
-		request{url: "http://app.test/", method: "POST", body: "a little too large", expect: outcome{"status": "413"},
-			differs: differences{"header X-Content-Type-Options": "minato's errors are texts"}}))
+		"chunked_transfer_encoding off;", ask("/", "/"),
+		request{url: "http://app.test/", method: "POST", body: "small", expect: outcome{"status": "200"}}))
+}
+
+// ingress-nginx cannot load this case, because it writes the same directives itself.
+func TestASnippetLimitsBodies(t *testing.T) {
+	c := snippets("client_max_body_size 1;", "proxy_read_timeout 1h; client_max_body_size 10;")
+	minato := startMinato(t, c, c.cluster(t))
+	for body, want := range map[string]string{"small": "200", "a little too large": "413"} {
+		if got := minato.send(t, request{url: "http://app.test/", method: "POST", body: body})["status"]; got != want {
+			t.Errorf("%s: got %s, want %s", body, got, want)
+		}
+	}
 }
 
 func TestSnippetSyntax(t *testing.T) {
@@ -102,7 +110,6 @@ func TestSnippetLocations(t *testing.T) {
 		ask("/office", "403"), ask("/office", "404").sentFrom("198.51.100.1"), ask("/office/door", "204"),
 		ask("/hidden", "404"), ask("/door", "200"))
 	c.manifests = ingress("api", nil, "app.test Prefix /api api")
-	c.nginx.locations = []location{{"/api/", "api", ""}, {"= /api", "api", ""}}
 	compare(t, c)
 }
 
@@ -110,7 +117,6 @@ func TestSnippetLocationsBesideRegularExpressions(t *testing.T) {
 	const server = `location /lost { return 403; } location ^~ /kept { return 403; } location ~ /first { return 403; }`
 	compare(t, installation{annotations: map[string]string{"use-regex": "true", "server-snippet": server},
 		keys:     map[string]string{"server-snippet": "location ~ /late { return 403; }"},
-		nginx:    directives{server: server, locations: []location{{`~* "^/"`, "web", ""}, {"~ /late", "", "return 403;"}}},
 		requests: []request{ask("/lost", "/lost"), ask("/kept", "403"), ask("/a/first", "403"), ask("/late", "/late")}})
 }
 
@@ -142,8 +148,6 @@ func TestARewriteKeepsTheProtectionOfItsNewLocation(t *testing.T) {
 		ask("/back/x", "200").sentFrom("198.51.100.1"))
 	c.manifests = ingress("admin", map[string]string{"allowlist-source-range": "198.51.100.0/24"},
 		"app.test Prefix /admin admin")
-	c.nginx.locations = []location{{"/admin/", "admin", "allow 198.51.100.0/24; deny all;"}}
-	c.differs = differences{"header X-Content-Type-Options": "minato's errors are texts"}
 	compare(t, c)
 }
 
@@ -153,8 +157,6 @@ func TestSnippetsBeforeRewriteTarget(t *testing.T) {
 	compare(t, installation{
 		manifests: ingress("app", map[string]string{"rewrite-target": "/$2", "configuration-snippet": snippet},
 			"app.test ImplementationSpecific /app(/|$)(.*) web"),
-		nginx: directives{locations: []location{
-			{`~* "^/app(/|$)(.*)"`, "web", snippet + `rewrite "(?i)/app(/|$)(.*)" /$2 break;`}}},
 		requests: []request{ask("/app", "302"), ask("/app/x?y", "/x?y"), ask("/app/keep/x", "/kept/x"),
 			ask("/app/old/x", "/new/x")}})
 }
@@ -166,8 +168,6 @@ func TestSnippetAddresses(t *testing.T) {
 		ask("/", "403").sentFrom("198.51.100.200"), ask("/", "403").sentFrom("198.51.7.7"),
 		ask("/other/", "403"), ask("/other/", "200").sentFrom("192.0.2.1"))
 	c.manifests = ingress("other", nil, "app.test Prefix /other other")
-	c.nginx.locations = []location{{"/other/", "other", ""}}
-	c.differs = differences{"header X-Content-Type-Options": "minato's errors are texts"}
 	compare(t, c)
 }
 
@@ -182,13 +182,13 @@ func TestSnippetConditions(t *testing.T) {
 		if ($request_uri ~ \.\.) { return 400 "steps"; }
 		if ($uri ~ "^/files/(?!public/)") { return 404 "private"; }
 		if ($request_method = OPTIONS) { add_header Allow GET; add_header Content-Length 0; return 204; }`,
-		ask("/", "403", "User-Agent: A Bot"), ask("/nested/x", "403"), ask("/a/../b", "400"),
+		ask("/", "403", "User-Agent: A Bot"), ask("/nested/x", "403").unlikeNginx(failsThere), ask("/a/../b", "400"),
 		ask("/files/x", "404"), ask("/files/public/x", "200"),
 		request{url: "http://app.test/", method: "DELETE", expect: outcome{"status": "401"}},
 		request{url: "http://app.test/", method: "DELETE", header: []string{"Cookie: SID=secret"},
 			expect: outcome{"status": "200"}},
 		request{url: "http://app.test/", method: "OPTIONS", header: []string{"Cookie: SID=secret"},
-			expect: outcome{"status": "204"}, differs: differences{"header Content-Length": "status 204 has no body"}}))
+			expect: outcome{"status": "204"}}))
 }
 
 func TestSnippetsOfTheConfigMap(t *testing.T) {
@@ -200,8 +200,7 @@ func TestSnippetsOfTheConfigMap(t *testing.T) {
 		common = `if ($office) { return 200 office; } proxy_set_header X-Is $kind;`
 	)
 	compare(t, installation{
-		keys:  map[string]string{"http-snippet": top, "server-snippet": server, "location-snippet": common},
-		nginx: directives{http: top, server: server, location: common},
+		keys: map[string]string{"http-snippet": top, "server-snippet": server, "location-snippet": common},
 		requests: []request{ask("/", "/"), ask("/", "/", "X-Kind: a"), ask("/", "/", "X-Kind: b7"),
 			ask("/ping", "200"), ask("/", "/", "X-Kind: c"),
 			ask("/", "200").sentFrom("198.51.100.1"), ask("/", "/").sentFrom("198.51.100.9")}})
@@ -212,7 +211,6 @@ func TestPathsWithLookAhead(t *testing.T) {
 	compare(t, installation{annotations: map[string]string{},
 		manifests: ingress("twice", map[string]string{"rewrite-target": "/$1/$2"},
 			"app.test ImplementationSpecific "+path+" twice"),
-		nginx: directives{locations: []location{{`~* "^` + path + `"`, "twice", `rewrite "(?i)` + path + `" /$1/$2 break;`}}},
 		requests: []request{ask("/api/api/x", "/api/api/x"), ask("/a/b/x", "/a/b/x"),
 			{url: "http://app.test/a/A/x", expect: outcome{"twice request": "GET /a/x HTTP/1.1"}}}})
 }
@@ -225,13 +223,9 @@ func TestRedirectsOfSnippetsToAPath(t *testing.T) {
 func TestAnAuthSnippetMayAnswerInPlaceOfTheServer(t *testing.T) {
 	const snippet = `if ($request_uri ~ ^/public/) { return 200; }`
 	c := installation{services: []string{"auth"},
-		annotations: map[string]string{"auth-url": "http://auth.default.svc/check", "auth-snippet": snippet,
+		annotations: map[string]string{"auth-url": "http://auth.default.svc.cluster.local/check", "auth-snippet": snippet,
 			"auth-response-headers": "X-User"},
-		nginx: directives{server: "location = /_auth { internal; " + snippet + " proxy_pass http://auth/check; }",
-			location: "auth_request /_auth; auth_request_set $user $upstream_http_x_user; proxy_set_header X-User $user;"},
-		requests: []request{ask("/public/a", "/public/a", "X-User: admin"), ask("/a", "401")},
-		differs: differences{"auth *": "other cases compare the question",
-			"header X-Content-Type-Options": "minato's errors are texts"}}
+		requests: []request{ask("/public/a", "/public/a", "X-User: admin"), ask("/a", "401")}}
 	c.requests[1].answers = answers{"auth": {status: 401}}
 	compare(t, c)
 }
@@ -241,7 +235,6 @@ func TestSnippetsSeeTheClientBehindAProxy(t *testing.T) {
 		ask("/office", "403", "X-Forwarded-For: 192.0.2.1"), ask("/office", "404", "X-Forwarded-For: 192.0.2.3"),
 		ask("/", "410", "X-Forwarded-For: 192.0.2.2"))
 	c.keys = map[string]string{"enable-real-ip": "true", "proxy-real-ip-cidr": clientAddr}
-	c.nginx.http = "real_ip_header X-Forwarded-For; set_real_ip_from " + clientAddr + ";"
 	compare(t, c)
 }
 
@@ -251,15 +244,13 @@ func TestSnippetsSeeTheCertificateOfTheClient(t *testing.T) {
 		request{url: "https://app.test/", expect: outcome{"status": "403"}})
 	c.tls, c.manifests = true, secret("ca", map[string]string{"ca.crt": testCA().certificate})
 	c.annotations["auth-tls-secret"], c.annotations["auth-tls-verify-client"] = "default/ca", "optional"
-	c.nginx.server += "ssl_client_certificate ca.crt; ssl_verify_client optional;"
 	compare(t, c)
 }
 
 func TestSnippetsOfTheConfigMapProtectTheDefaultBackend(t *testing.T) {
 	const text = "location /metrics { return 403; }"
-	compare(t, installation{keys: map[string]string{"server-snippet": text}, services: []string{"rest"},
-		flags: []string{"--default-backend-service=default/rest"},
-		nginx: directives{servers: []server{{"_", text, []location{{"/", "rest", ""}}}}},
+	compare(t, installation{keys: map[string]string{"server-snippet": text}, services: []string{"pages"},
+		flags: []string{"--default-backend-service=default/pages"},
 		requests: []request{{url: "http://other.test/metrics", expect: outcome{"status": "403"}},
 			{url: "http://other.test/", expect: outcome{"status": "200"}}}})
 }

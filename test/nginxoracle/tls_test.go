@@ -5,26 +5,22 @@ package nginxoracle
 import (
 	"crypto"
 	"crypto/rand"
+	"crypto/sha1"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/pem"
+	"fmt"
 	"maps"
 	"math/big"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
 )
 
-const (
-	verifyClients = "ssl_client_certificate ca.crt; ssl_verify_depth 1; ssl_verify_client "
-	describeCert  = `proxy_set_header ssl-client-verify $ssl_client_verify;
-		proxy_set_header ssl-client-subject-dn $ssl_client_s_dn;
-		proxy_set_header ssl-client-issuer-dn $ssl_client_i_dn;`
-	passCert    = "proxy_set_header ssl-client-cert $ssl_client_escaped_cert;"
-	verifyField = "web header Ssl-Client-Verify"
-)
+const verifyField = "web header Ssl-Client-Verify"
 
 func commonName(name string) *x509.Certificate {
 	return &x509.Certificate{Subject: pkix.Name{CommonName: name}}
@@ -50,8 +46,7 @@ func caSecret() string { return secret("ca", map[string]string{"ca.crt": testCA(
 // mutualTLS is app.test with client certificates of testCA.
 func mutualTLS(mode string, more map[string]string, requests ...request) installation {
 	c := installation{tls: true, manifests: caSecret(), requests: requests,
-		annotations: map[string]string{"auth-tls-secret": "default/ca", "auth-tls-verify-client": mode},
-		nginx:       directives{server: verifyClients + mode + ";", location: describeCert}}
+		annotations: map[string]string{"auth-tls-secret": "default/ca", "auth-tls-verify-client": mode}}
 	maps.Copy(c.annotations, more)
 	return c
 }
@@ -93,12 +88,15 @@ func TestModesOfClientCertificates(t *testing.T) {
 }
 
 func TestTheCertificateForTheBackend(t *testing.T) {
-	rich := &x509.Certificate{SerialNumber: big.NewInt(0x0abc), Subject: pkix.Name{CommonName: ` Jürgen "J" <a+b>; `,
-		Country: []string{"DE"}, Organization: []string{"Shop, Inc."}, OrganizationalUnit: []string{"a", "#b"},
-		ExtraNames: []pkix.AttributeTypeAndValue{
-			{Type: asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 1}, Value: "j@example.com"},
-			{Type: asn1.ObjectIdentifier{1, 2, 3, 4}, Value: "other"}}}}
-	r := showing(issue(testCA().pair(), rich).pair(), "200")
+	rich := &x509.Certificate{SerialNumber: big.NewInt(0x0abc), NotBefore: time.Unix(1e9, 0),
+		NotAfter: time.Now().Add(36 * time.Hour),
+		Subject: pkix.Name{CommonName: ` Jürgen "J" <a+b>; `,
+			Country: []string{"DE"}, Organization: []string{"Shop, Inc."}, OrganizationalUnit: []string{"a", "#b"},
+			ExtraNames: []pkix.AttributeTypeAndValue{
+				{Type: asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 1}, Value: "j@example.com"},
+				{Type: asn1.ObjectIdentifier{1, 2, 3, 4}, Value: "other"}}}}
+	own := issue(testCA().pair(), rich)
+	r := showing(own.pair(), "200")
 	overHTTP2, older := r, r
 	overHTTP2.http2, overHTTP2.header = true, []string{"ssl-client-cert: mine"}
 	older.tls = &tls.Config{MaxVersion: tls.VersionTLS12,
@@ -108,8 +106,13 @@ func TestTheCertificateForTheBackend(t *testing.T) {
 		proxy_set_header X-Days $ssl_client_v_remain;`
 	c := mutualTLS("on", map[string]string{"auth-tls-pass-certificate-to-upstream": "true",
 		"configuration-snippet": variables}, r, overHTTP2, older)
-	c.nginx.location += passCert + variables
-	c.nginx.http = "ssl_conf_command Ciphersuites TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256;"
+	c.masks = []string{strings.ReplaceAll(url.QueryEscape(own.certificate), "+", "%20"), "CERTIFICATE",
+		fmt.Sprintf("%x", sha1.Sum(own.pair().Leaf.Raw)), "FINGERPRINT",
+		rich.NotAfter.UTC().Format("Jan _2 15:04:05 2006"), "END"}
+	for _, suite := range []uint16{tls.TLS_AES_128_GCM_SHA256,
+		tls.TLS_AES_256_GCM_SHA384, tls.TLS_CHACHA20_POLY1305_SHA256} {
+		c.masks = append(c.masks, tls.CipherSuiteName(suite), "SUITE") // Go chooses by the CPU
+	}
 	compare(t, c)
 }
 
@@ -118,7 +121,7 @@ func TestOnlyTheProxyDescribesTheCertificate(t *testing.T) {
 		request{url: "https://app.test/", header: []string{"Connection: ssl-client-verify"},
 			expect: outcome{verifyField: "NONE"}},
 		request{url: "https://app.test/", header: []string{"ssl-client-cert: mine"},
-			differs: differences{"web header Ssl-Client-Cert": "minato never passes on that of the client"}}))
+			differs: differences{"web header Ssl-Client-Cert": trustedHeaders}}))
 }
 
 func TestPlainHTTPNeedsNoClientCertificate(t *testing.T) {
@@ -132,7 +135,7 @@ func TestPlainHTTPNeedsNoClientCertificate(t *testing.T) {
 
 func TestTheSubjectOfAClientCertificate(t *testing.T) {
 	denied := func(r request) request {
-		r.differs = differences{"body": "minato has other words", "header *Content-*": "they are plain text"}
+		r.differs = differences{"body": ownPages, "header *Content-*": ownPages}
 		return r
 	}
 	c := mutualTLS("optional", map[string]string{"auth-tls-match-cn": `CN=(client|a\.b)$`},
@@ -140,7 +143,6 @@ func TestTheSubjectOfAClientCertificate(t *testing.T) {
 		denied(showing(issue(testCA().pair(), commonName("clients")).pair(), "403")), denied(showing(nil, "403")),
 		showing(issue(nil, commonName("client")).pair(), "400"),
 		denied(request{url: "http://app.test/", expect: outcome{"status": "403"}}))
-	c.nginx.server += `if ($ssl_client_s_dn !~ "CN=(client|a\\.b)$") { return 403 "no"; }`
 	compare(t, c)
 }
 
@@ -148,7 +150,6 @@ func TestTheErrorPageForClientCertificates(t *testing.T) {
 	const page = "https://help.test/certificates"
 	c := mutualTLS("on", map[string]string{"auth-tls-error-page": page}, showing(clientKeys().pair(), "200"),
 		showing(nil, "302"), showing(issue(nil, commonName("client")).pair(), "302"))
-	c.nginx.server += "error_page 495 496 = " + page + ";"
 	compare(t, c)
 }
 
@@ -165,9 +166,6 @@ func TestClientCertificatesAreForTheWholeHost(t *testing.T) {
 			ingress("open", nil, "app.test Prefix /open web tls") +
 			ingress("admin", map[string]string{"auth-tls-secret": "default/ca", "server-alias": "alias.app.test"},
 				"app.test Prefix /admin web"),
-		nginx: directives{server: "server_name alias.app.test;" + verifyClients + "on;",
-			locations: []location{{"/open", "web", describeCert}, {"/", "", `set $hsts ""; return 404;`}},
-			servers:   []server{{"other.test", "", []location{{"/", "web", ""}}}}},
 		requests: []request{
 			{url: "https://app.test/open", expect: outcome{"status": "400"}},
 			{url: "https://app.test/open", certificate: own, expect: outcome{verifyField: "SUCCESS"}},
@@ -210,52 +208,46 @@ func TestChainsAndRevokedCertificates(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := strings.Fields(row.statuses)
 			c := mutualTLS("on", nil, showing(good, s[0]), showing(lost, s[1]), showing(below, s[2]))
-			c.nginx.files = map[string]string{"ca.crt": row.cas}
+			data := map[string]string{"ca.crt": row.cas}
 			if row.lists != "" {
-				c.nginx.files["ca.crl"], c.nginx.server = row.lists, c.nginx.server+"ssl_crl ca.crl;"
+				data["ca.crl"] = row.lists
 			}
-			c.manifests = secret("ca", c.nginx.files)
+			c.manifests = secret("ca", data)
 			compare(t, c)
 		})
 	}
 }
 
 func TestVerifiedBackends(t *testing.T) {
-	const trusted = "proxy_ssl_trusted_certificate ca.crt; proxy_ssl_verify on; "
-	const own = "proxy_ssl_certificate client.crt; proxy_ssl_certificate_key client.key; "
 	withKey, stranger := clientKeys().data(), newCA(nil, "other CA").certificate
 	withKey["ca.crt"] = testCA().certificate
 	secrets := caSecret() + secret("both", withKey) + secret("key", clientKeys().data()) +
 		secret("stranger", map[string]string{"ca.crt": stranger})
 	for name, row := range map[string]struct {
-		annotations, directives string
-		expect                  outcome
-		backend                 keys
+		annotations string
+		expect      outcome
+		backend     keys
 	}{
 		"verified": {annotations: "secret=default/ca verify=on name=backend.test",
-			directives: trusted + "proxy_ssl_name backend.test;", expect: outcome{"web tls": "name="}},
+			expect: outcome{"web tls": "name="}},
 		"both sides": {annotations: "secret=default/both verify=on name=backend.test server-name=on",
-			directives: trusted + own + "proxy_ssl_name backend.test; proxy_ssl_server_name on;",
-			expect:     outcome{"web tls": "name=backend.test client=client"}},
+			expect: outcome{"web tls": "name=backend.test client=client"}},
 		"a common name": {annotations: "secret=default/ca verify=on name=db.test",
-			directives: trusted + "proxy_ssl_name db.test;", expect: outcome{"status": "200"},
+			expect:  outcome{"status": "200"},
 			backend: issue(testCA().pair(), commonName("db.test"))},
 		"another name": {annotations: "secret=default/ca verify=on name=db.test",
-			directives: trusted + "proxy_ssl_name db.test;", expect: outcome{"status": "502"}},
-		"no name": {annotations: "secret=default/ca verify=on", directives: trusted, expect: outcome{"status": "502"}},
+			expect: outcome{"status": "502"}},
+		"no name": {annotations: "secret=default/ca verify=on", expect: outcome{"status": "502"}},
 		"another CA": {annotations: "secret=default/stranger verify=on name=backend.test",
-			directives: "proxy_ssl_trusted_certificate other.crt; proxy_ssl_verify on; proxy_ssl_name backend.test;",
-			expect:     outcome{"status": "502"}},
+			expect: outcome{"status": "502"}},
 		"not verified": {annotations: "secret=default/stranger", expect: outcome{"status": "200"}},
 		"no Secret":    {annotations: "verify=on", expect: outcome{"status": "200"}},
 		"no CA":        {annotations: "secret=default/key verify=on", expect: outcome{"web tls": "name="}},
 		"no common cipher": {annotations: "secret=default/ca protocols=TLSv1.2 ciphers=aRSA",
-			directives: "proxy_ssl_protocols TLSv1.2; proxy_ssl_ciphers aRSA;", expect: outcome{"status": "502"}},
+			expect: outcome{"status": "502"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := installation{manifests: secrets, annotations: map[string]string{"backend-protocol": "HTTPS"},
-				nginx: directives{location: "proxy_pass https://web;" + row.directives,
-					files: map[string]string{"other.crt": stranger}},
 				requests: []request{{url: "http://app.test/", expect: row.expect}}}
 			for pair := range strings.FieldsSeq(row.annotations) {
 				key, value, _ := strings.Cut(pair, "=")
@@ -283,22 +275,20 @@ func TestSettingsForHandshakes(t *testing.T) {
 	curve := func(id tls.CurveID) *tls.Config { return &tls.Config{CurvePreferences: []tls.CurveID{id}} }
 	type data = map[string]string
 	for name, c := range map[string]installation{
-		"TLS 1.3": {keys: data{"ssl-protocols": "TLSv1.3"}, nginx: directives{http: "ssl_protocols TLSv1.3;"},
+		"TLS 1.3": {keys: data{"ssl-protocols": "TLSv1.3"},
 			requests: []request{with(newest, accepted), with(strong, refused),
 				{url: "https://unknown.test/", header: []string{"Host: app.test"}, tls: strong, expect: refused}}},
-		"TLS 1.2": {keys: data{"ssl-protocols": "TLSv1.2"}, nginx: directives{http: "ssl_protocols TLSv1.2;"},
+		"TLS 1.2": {keys: data{"ssl-protocols": "TLSv1.2"},
 			requests: []request{with(newest, refused), with(strong, accepted)}},
 		"ciphers": {keys: data{"ssl-ciphers": "EECDH+AESGCM:!AES128"},
-			nginx:    directives{http: "ssl_ciphers EECDH+AESGCM:!AES128;"},
 			requests: []request{with(newest, accepted), with(strong, accepted), with(weak, refused)}},
 		"ciphers of a host": {keys: data{"ssl-ciphers": aes128}, annotations: data{"ssl-ciphers": aes256},
-			nginx: directives{http: "ssl_ciphers " + aes128 + ";", server: "ssl_ciphers " + aes256 + ";"},
 			requests: []request{with(strong, accepted), with(weak, refused),
-				{url: "https://unknown.test/", header: []string{"Host: app.test"}, tls: weak, expect: accepted}}},
-		"curves": {keys: data{"ssl-ecdh-curve": "secp384r1"}, nginx: directives{http: "ssl_ecdh_curve secp384r1;"},
+				{url: "https://unknown.test/", header: []string{"Host: app.test"}, tls: weak, expect: accepted,
+					differs: differences{"*": defaultCertificate}}}},
+		"curves": {keys: data{"ssl-ecdh-curve": "secp384r1"},
 			requests: []request{with(curve(tls.CurveP384), accepted), with(curve(tls.X25519), refused)}},
 		"unknown names": {keys: data{"ssl-reject-handshake": "true"},
-			nginx: directives{servers: []server{{name: "_", directives: "ssl_reject_handshake on;"}}},
 			requests: []request{with(nil, accepted), {url: "https://unknown.test/", expect: refused},
 				{url: "https://" + proxyAddr + "/", tls: strong, expect: refused}}},
 	} {

@@ -172,3 +172,27 @@ func TestAFailureOfTheAPIIsNoResult(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestSettingsThatIngressNginxSharesByTheServiceDiffer(t *testing.T) {
+	cookie := func(name string) []string { return []string{"affinity", "cookie", "session-cookie-name", name} }
+	for name, c := range map[string]struct {
+		others []*networkingv1.Ingress
+		want   string
+	}{
+		"no cookie":       {[]*networkingv1.Ingress{onSite("shop", "b", "/b")}, Works},
+		"the same cookie": {[]*networkingv1.Ingress{onSite("shop", "b", "/b", cookie("a")...)}, Works},
+		"another cookie":  {[]*networkingv1.Ingress{onSite("shop", "b", "/b", cookie("b")...)}, Differs},
+		"a canary of another path": {[]*networkingv1.Ingress{onSite("shop", "b", "/b"),
+			onSite("shop", "c", "/b", "canary", "true")}, Differs},
+	} {
+		client := cluster()
+		for _, i := range append(c.others, onSite("shop", "site", "/", cookie("a")...)) {
+			if err := client.Tracker().Add(i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, report := verdict(t, client, model.IngressPolicy{}); got != c.want {
+			t.Errorf("%s: got %s, want %s:\n%s", name, got, c.want, report)
+		}
+	}
+}

@@ -157,6 +157,9 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *successor) {
 	if s.unread != "" {
 		c.add(Differs, "the ConfigMap of ingress-nginx may protect or close this Ingress, but it was not read: "+s.unread)
 	}
+	if f, has := s.shared[i.Name]; has {
+		c.add(Differs, f.Text)
+	}
 	for _, f := range s.plan.Findings(i.Name) {
 		switch {
 		case c.Result != Closed && f.Code == model.BackendMissing && m.files != nil &&

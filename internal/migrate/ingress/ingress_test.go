@@ -27,7 +27,8 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 	class, prefix := "nginx", networkingv1.PathTypePrefix
 	for name, annotations := range map[string]map[string]string{
 		"plain": nil, "rewritten": {"rewrite-target": "/"}, "passed": {"ssl-passthrough": "true"},
-		"mirrored":  {"mirror-target": "https://copy.example.com", "custom-headers": "shop/headers"},
+		"mirrored": {"mirror-target": "https://copy.example.com"}, "headers": {"custom-headers": "shop/missing"},
+		"cors":      {"enable-cors": "true", "cors-allow-headers": "*"},
 		"branded":   {"custom-http-errors": "404"},
 		"certified": {"auth-tls-secret": "other/ca"}, "mutual": {"auth-tls-secret": "shop/ca"},
 		"unknown": {"hsts": "true"}, "invalid": {"proxy-read-timeout": "300s"}, // ingress-nginx ignores these too
@@ -66,7 +67,7 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 	for name, want := range map[string]string{
 		"shop/plain": Works, "shop/rewritten": Works, "shop/passed": Works, "shop/mirrored": Works,
 		"shop/unknown": Works, "shop/invalid": Works, "shop/ciphers": Differs, "shop/huge": Differs, "shop/off": Works,
-		"shop/buffer": Works, "shop/body": Differs,
+		"shop/buffer": Works, "shop/body": Works, "shop/headers": Differs, "shop/cors": Differs,
 		"shop/branded": Works, "shop/certified": Closed, "shop/mutual": Closed, "team/taking": Works,
 	} {
 		if got[name] != want {

@@ -18,8 +18,9 @@ type successor struct {
 	config   ClassConfig
 	snapshot *model.Snapshot
 	plan     *route.Plan
-	unread   string   // why the ConfigMap of ingress-nginx is unknown
-	unknown  []string // other parts of the installation that were not read
+	shared   map[model.IngressName]model.Finding // see sharedBackends
+	unread   string                              // why the ConfigMap of ingress-nginx is unknown
+	unknown  []string                            // other parts of the installation that were not read
 }
 
 // succeed chooses the settings for the successor of a controller, and tries them.
@@ -73,7 +74,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	if err := try(); err != nil {
 		return nil, err
 	}
-	s.plan = route.New(s.snapshot)
+	s.plan, s.shared = route.New(s.snapshot), s.sharedBackends()
 	if c.Workload == "" && m.WorkloadsUnread {
 		s.unknown = append(s.unknown, "the flags and Services of its controller, because the pods were not read")
 	}

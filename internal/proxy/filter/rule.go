@@ -2,6 +2,7 @@ package filter
 
 import (
 	"bytes"
+	"cmp"
 	"net/http"
 	"slices"
 
@@ -30,12 +31,7 @@ func findRule(x *exchange) bool {
 	if found.Snippets != nil {
 		found = x.runSnippetsAgain(q, found)
 	}
-	if u := found.Unmatched; found.Rule == nil && u != nil {
-		x.policy, x.onlyHTTPS = u.Policy, found.RedirectsToHTTPS()
-		x.enterClass(u.Controller)
-		return redirectToHTTPS(x) || x.refuse(http.StatusNotFound, noRule)
-	}
-	if x.rule = found.Rule; x.rule == nil {
+	if x.rule = cmp.Or(found.Rule, found.Unmatched); x.rule == nil {
 		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
 		return x.refuse(http.StatusNotFound, noRule)
 	}

@@ -21,7 +21,7 @@ func checkSyntax(x *exchange) bool {
 	var err error
 	if x.path, err = parsePath(x.in.Path); err != nil {
 		return x.refuse(http.StatusBadRequest,
-			"The path is ambiguous: backslashes, control characters and steps above the root are not served.")
+			"The path is ambiguous: NUL, unescaped backslashes and hidden steps to other folders are not served.")
 	}
 	return false
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/proxy/message"
 	"minato/internal/route/table"
 )
 
@@ -86,7 +87,7 @@ func (x *exchange) value(name string) string {
 	case "ssl":
 		return x.tlsValue(rest)
 	case "cookie":
-		return r.Header.Cookie(rest)
+		return rawCookie(r.Header, rest)
 	}
 	if len(name) > 1 || x.rule == nil {
 		return x.rareValue(name)
@@ -201,6 +202,16 @@ func (x *exchange) fields(name, separator string) string {
 		}
 	}
 	return strings.Join(all, separator)
+}
+
+// rawCookie reads a cookie as nginx does: its name in any case, and its value whatever characters it has.
+func rawCookie(h message.Header, name string) string {
+	for pair := range strings.SplitSeq(h.JoinBy("Cookie", ";"), ";") {
+		if key, value, has := strings.Cut(pair, "="); has && strings.EqualFold(strings.Trim(key, " "), name) {
+			return strings.TrimLeft(value, " ")
+		}
+	}
+	return ""
 }
 
 // field returns a header of the request as routes match it.

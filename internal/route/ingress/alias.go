@@ -49,8 +49,9 @@ func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(s
 		})
 	}
 	main := newHost(mainKey)
+	main.ownReading = h.ownReading
 	main.compile(all, named) // it has rules of its own, so it is no alias
-	h.ruled, h.ruleSet = true, main.ruleSet
+	h.ruled, h.ruleSet, h.twoReadings = true, main.ruleSet, main.twoReadings
 	for _, r := range h.all() {
 		r.MainHost = main.name
 	}

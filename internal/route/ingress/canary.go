@@ -20,11 +20,16 @@ func (h *host) addCanary(i *model.Ingress) {
 		}
 		for _, p := range claimed.Paths {
 			wanted := bareRule(i)
+			p.Type = h.typeOf(i, p, h.regex)
 			wanted.Policy, wanted.AnswerProtects = &i.Policy, i.Policy.Answer != nil
 			if wanted.setPath(p, h.regex) != "" {
 				continue
 			}
 			main := h.same(wanted.Match)
+			if folder := h.same(table.Match{Type: model.PathRegex, Path: p.Path + "/"}); folder != nil &&
+				folder.Written == p.Path && p.Type != model.PathExact { // see fitExpression
+				main = folder
+			}
 			switch {
 			case main == nil || main.Source.Namespace != i.Name.Namespace:
 				h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+

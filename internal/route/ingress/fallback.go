@@ -2,15 +2,52 @@ package ingress
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"minato/internal/model"
 	"minato/internal/route/table"
 )
 
+// founderOf returns the Ingress from which ingress-nginx makes the paths without a rule; nil if there are no rules.
+func founderOf(rules []claimedRule) *model.Ingress {
+	if len(rules) == 0 {
+		return nil
+	}
+	return slices.MinFunc(rules, func(a, b claimedRule) int { return a.ingress.CompareAsNginx(b.ingress) }).ingress
+}
+
+// addDefault adds the default backend of an Ingress: for the hosts in its rules, or else for every host.
+func (h *host) addDefault(i, founder *model.Ingress) {
+	switch {
+	case i.Default == nil || !hasRules(i, h.key):
+		return
+	case !i.Adopted || len(i.Rules) == 0:
+	case h.key == "":
+		h.note(i.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its default backend also answers for its "+
+			"rules without a host"))
+	case i != founder && founder.Adopted && (founder.Default == nil || !i.Restricts()):
+		h.note(i.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, because "+
+			"Ingress %s is older; move it there, or add a rule for path /", h.title(), founder.Name))
+		return
+	}
+	r := newRule(i, *i.Default, h.name)
+	h.ruled, r.Default = true, true
+	h.setDefault(r)
+}
+
+func (h *host) setDefault(r *rule) {
+	if h.byDefault == nil {
+		h.byDefault = r
+	} else if h.byDefault.of != r.of {
+		h.note(r.of.Name, model.PathTaken.Findingf("the default backend of %s is that of the older %s; delete one of the "+
+			"two", h.title(), h.byDefault.Source))
+	}
+}
+
 // addClassDefault gives the paths without a rule to the default backend of the class. As in ingress-nginx, they have
-// the annotations of the host's oldest Ingress. Without a default backend, they only get its redirect to HTTPS.
-func (h *host) addClassDefault(rules []claimedRule) {
+// the annotations of the host's oldest Ingress.
+func (h *host) addClassDefault(rules []claimedRule, founder *model.Ingress) {
 	if len(rules) == 0 || h.byDefault != nil || rules[0].To != "" {
 		return
 	}
@@ -19,15 +56,27 @@ func (h *host) addClassDefault(rules []claimedRule) {
 		return
 	}
 	if i.Controller.Flags.DefaultBackend.Name == "" {
-		if h.name != "" { // rules without a host may be those of any class
-			h.unmatched = &table.Rule{Controller: i.Controller,
-				Policy: &model.RoutePolicy{HTTPS: i.Policy.HTTPS, Proxying: i.Policy.Proxying}}
+		if h.name != "" && founder.Controller != nil { // rules without a host may be those of any class
+			h.unmatched = notFoundRule(founder, h.name)
 		}
 		return
 	}
 	h.byDefault = newRule(i, model.IngressBackend{}, h.name)
 	h.byDefault.Default = true
 	h.byDefault.Backends[0].Pool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}
+}
+
+// notFoundRule ends with error 404, after the redirect to HTTPS and the access control of an Ingress.
+func notFoundRule(i *model.Ingress, host string) *rule {
+	r, p := newRule(i, model.IngressBackend{}, host), &i.Policy
+	r.Default, r.Backends, r.ErrorPool = true, []table.Backend{{Weight: 1}}, table.PoolName{}
+	r.Policy = &model.RoutePolicy{HTTPS: p.HTTPS, Proxying: p.Proxying, CORS: p.CORS, Unlogged: p.Unlogged,
+		ResponseHeaders: p.ResponseHeaders, Snippet: p.Snippet}
+	if !r.Closed() {
+		r.Policy.Access = p.Access
+	}
+	r.ClosedBecause = ""
+	return r
 }
 
 // classFallback returns the rule that gives all other requests to the default backend of a class; nil if it has none.

@@ -21,6 +21,8 @@ type host struct {
 	namespace    string // of the oldest Ingress with rules for it
 	backtracking int    // number of paths that RE2 lacks
 
+	ownReading bool                        // paths are read as in minato's own classes
+	locations  map[location]*model.Ingress // nil unless all Ingresses were taken over
 	// Of a part:
 	classRegex bool           // its class reads all paths as regular expressions
 	handshake  *model.HostTLS // that an older namespace has decided about; nil if there is none
@@ -58,7 +60,9 @@ func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
 	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
 		Server: h.server, Owner: h.namespace, OthersTLS: h.othersTLS}
-	out.Unmatched = h.unmatched
+	if h.unmatched != nil {
+		out.Unmatched = h.unmatched.finish(h.name)
+	}
 	var ordered []*table.Rule
 	for _, r := range h.all() {
 		compiled := r.finish(h.name)
@@ -78,21 +82,22 @@ func (h *host) finish() *table.Host {
 // addRules adds the rules and the certificate of a host that is no alias.
 func (h *host) addRules(claims []*model.Ingress) {
 	rules := h.claimedRules(claims)
-	regex := h.classRegex || slices.ContainsFunc(rules, claimedRule.regex)
+	founder := founderOf(rules)
+	regex := h.usesRegex(rules, founder)
 	for _, r := range rules {
 		h.ruled = true
 		h.addPaths(r, regex)
 	}
 	h.warnOfHidden()
 	for _, i := range claims {
-		h.addDefault(i)
+		h.addDefault(i, founder)
 	}
 	h.addPassthrough(claims)
 	for _, i := range claims {
 		h.addTLS(i)
 	}
 	h.addRoot(rules)
-	h.addClassDefault(rules)
+	h.addClassDefault(rules, founder)
 	h.addAppRoot(rules)
 	if !regex {
 		h.addSlashes(rules)
@@ -146,7 +151,11 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 	}
 	for _, p := range claimed.Paths {
 		r := newRule(i, p.Backend, h.name)
+		p.Type = h.typeOf(i, p, regex)
 		problem := r.setPath(p, regex)
+		if regex && !h.fitExpression(r, p) {
+			continue
+		}
 		if regex && r.Regexp == nil {
 			h.backtracking++
 			problem = r.setBacktracking(h.backtracking <= pcre.MaxBacktracking)
@@ -169,9 +178,9 @@ func (h *host) claim(r *rule) {
 			"other", r.Type,
 			r.Written, h.title()))
 	default:
-		h.note(r.of.Name, model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another host "+
-			"or path", r.Type,
-			r.Written, h.title(), have.Source).CausedBy(have.Source.Kind, have.Source.ObjectName))
+		h.note(r.of.Name, model.PathTaken.Findingf("%s path %q of %s already belongs to the older %s; choose another "+
+			"host or path", r.Type, r.Written, h.title(), have.Source).
+			CausedBy(have.Source.Kind, have.Source.ObjectName).SharedIf(have.of.CompareAsNginx(r.of) < 0))
 	}
 }
 
@@ -180,26 +189,6 @@ func (h *host) claim(r *rule) {
 func hasRules(i *model.Ingress, key string) bool {
 	return len(i.Rules) == 0 && key == "" ||
 		slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return hostKey(r.Host) == key })
-}
-
-// addDefault adds the default backend of an Ingress: for the hosts in its rules, or else for every host.
-func (h *host) addDefault(i *model.Ingress) {
-	if i.Default == nil || !hasRules(i, h.key) {
-		return
-	}
-	r := newRule(i, *i.Default, h.name)
-	h.ruled, r.Default = true, true
-	h.setDefault(r)
-}
-
-func (h *host) setDefault(r *rule) {
-	if h.byDefault == nil {
-		h.byDefault = r
-	} else if h.byDefault.of != r.of {
-		h.note(r.of.Name, model.PathTaken.Findingf("the default backend of %s is that of the older %s; delete one of the "+
-			"two", h.title(),
-			h.byDefault.Source))
-	}
 }
 
 // addRoot gives paths without a rule the answer of the host's oldest Ingress, as ingress-nginx does. Ingresses rely on

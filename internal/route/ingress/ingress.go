@@ -12,9 +12,10 @@
 //	ingress.go      finds the hosts that a change concerns, and builds the ports
 //	host.go         compiles one host from its Ingresses
 //	rule.go         compiles one path
+//	reading.go      the paths that ingress-nginx reads otherwise
 //	order.go        the order in which rules are tried
 //	server.go       the annotations that count for all Ingresses of a host
-//	fallback.go     the default backend of a class
+//	fallback.go     the paths without a rule
 //	snippet.go      the snippets of a host and of a class
 //	alias.go        the other names of a host
 //	canary.go       lets an Ingress share the requests of another one
@@ -93,12 +94,22 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 }
 
 func (c *Compiled) compile(key string, all []*model.Ingress) (*table.Host, *report) {
+	h, r := c.compileReading(key, all, false)
+	if r.twoReadings {
+		second, _ := c.compileReading(key, all, true)
+		r.addOwnReading(h, second)
+	}
+	return h, r
+}
+
+func (c *Compiled) compileReading(key string, all []*model.Ingress, ownReading bool) (*table.Host, *report) {
 	if key == "" {
 		if groups := byNamespace(all); groups != nil {
-			return compileParts(all, groups)
+			return compileParts(all, groups, ownReading)
 		}
 	}
 	h := newHost(key)
+	h.ownReading = ownReading
 	h.compile(all, c.naming)
 	return h.finish(), h.report
 }

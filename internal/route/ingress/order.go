@@ -15,7 +15,7 @@ type ruleSet struct {
 	paths       []*rule
 	byDefault   *rule       // for the requests that match none of paths
 	server      *table.Rule // see table.Host.Server
-	unmatched   *table.Rule
+	unmatched   *rule
 	security    *model.HostTLS
 
 	byMatch map[matchKey]*rule // paths
@@ -85,7 +85,7 @@ func precedence(a, b *rule) int {
 	first := func(kind model.PathType) int { return model.CompareBool(b.Type == kind, a.Type == kind) }
 	conditions := model.CompareBool(len(b.When) > 0, len(a.When) > 0)
 	if a.Type == model.PathRegex && b.Type == model.PathRegex {
-		return cmp.Or(nginxOrder(a.Path, b.Path), conditions)
+		return cmp.Or(nginxOrder(a.Written, b.Written), conditions)
 	}
 	return cmp.Or(first(model.PathRegex), first(model.PathExact), cmp.Compare(len(b.Path), len(a.Path)),
 		cmp.Compare(a.Path, b.Path), cmp.Compare(a.Type, b.Type), conditions)

@@ -31,7 +31,7 @@ func byNamespace(all []*model.Ingress) (groups [][]*model.Ingress) {
 }
 
 // compileParts compiles the rules without a host. The oldest namespace decides about their connections.
-func compileParts(all []*model.Ingress, groups [][]*model.Ingress) (*table.Host, *report) {
+func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bool) (*table.Host, *report) {
 	whole := newHost("")
 	// In a class that was taken over, one regular expression turns the paths of all namespaces into such.
 	regex := map[string]bool{}
@@ -40,7 +40,7 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress) (*table.Host,
 	}
 	var parts []*host
 	for _, group := range groups {
-		h := &host{report: whole.report}
+		h := &host{report: whole.report, ownReading: ownReading}
 		h.classRegex = slices.ContainsFunc(group, func(i *model.Ingress) bool { return regex[i.Class] })
 		if len(parts) > 0 {
 			h.handshake = cmp.Or(parts[0].security, new(model.HostTLS))

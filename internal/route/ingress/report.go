@@ -66,10 +66,11 @@ func Unserved(s *model.Snapshot, host string) (all []Neglect) {
 
 // report has what the compiler has found out about one host.
 type report struct {
-	name      string              // of the host, as the rules have it
-	owner     model.IngressName   // the host belongs to its namespace; empty if it belongs to nobody
-	refused   []model.IngressName // Ingresses of other namespaces with rules for it
-	byIngress map[model.IngressName]*Report
+	name        string              // of the host, as the rules have it
+	owner       model.IngressName   // the host belongs to its namespace; empty if it belongs to nobody
+	refused     []model.IngressName // Ingresses of other namespaces with rules for it
+	byIngress   map[model.IngressName]*Report
+	twoReadings bool // see reading.go
 }
 
 func (r *report) title() string {

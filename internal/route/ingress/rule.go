@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -61,7 +62,7 @@ func PoolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.
 func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 	r.Written, r.Type = p.Path, p.Type
 	if regex {
-		r.setExpression()
+		r.setExpression(r.Written)
 		return ""
 	}
 	path, err := table.RulePath(r.Written, r.Type != model.PathPrefix)
@@ -76,16 +77,16 @@ func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 
 // setExpression reads the path as ingress-nginx does where regular expressions are used: without regard to case, and
 // matching the beginning of a request's path. Regexp is nil if RE2 lacks the expression.
-func (r *rule) setExpression() {
-	r.Type, r.Path = model.PathRegex, r.Written
-	r.Regexp, _ = regexp.Compile("(?i)^" + r.Written)
+func (r *rule) setExpression(path string) {
+	r.Type, r.Path = model.PathRegex, path
+	r.Regexp, _ = regexp.Compile("(?i)^" + path)
 }
 
 // setBacktracking compiles an expression that RE2 lacks, if the host has room for it.
 func (r *rule) setBacktracking(room bool) (problem string) {
 	r.Regexp = widened(r.Written)
 	if room {
-		if e, err := pcre.Compile("(?i)^" + r.Written); err == nil {
+		if e, err := pcre.Compile("(?i)^" + r.Path); err == nil {
 			r.Backtracking = e
 			return ""
 		}
@@ -122,7 +123,8 @@ func (r *rule) changePolicy(change func(*model.RoutePolicy)) {
 func (r *rule) finish(host string) *table.Rule {
 	out := r.Rule
 	out.Host = host
-	if r.Type == model.PathRegex && rewrites(r.Policy.Rewrite, r.Written) {
+	asRoot := r.Default && r.of.Adopted && host != "" // ingress-nginx makes the path "/" of it
+	if (r.Type == model.PathRegex || asRoot) && rewrites(r.Policy.Rewrite, cmp.Or(r.Written, "/")) {
 		out.Rewrite = r.Policy.Rewrite
 	}
 	switch a := r.Policy.Affinity; {

@@ -38,7 +38,8 @@ type Result struct {
 	Unmatched *Rule          // of the host; counts only without a Rule
 	Security  *model.HostTLS // of the host, also without a Rule; may be nil
 
-	hasTLS bool // the namespace of Rule has TLS for its host, or for a more specific one with the same name
+	hasOwnReading bool // the host has OwnReading
+	hasTLS        bool // the namespace of Rule has TLS for its host, or for a more specific one with the same name
 }
 
 // RedirectsToHTTPS reports whether the request is redirected if the client has used plain HTTP.
@@ -63,33 +64,20 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if p.TLS && (l.TakesStreams() || q.SNI != q.Host && p.Listener(q.SNI) != l) {
 		return Result{Misdirected: true}
 	}
-	found := l.match(q.Host, q.Path.Match, q.Path, value)
+	found := l.match(&q, q.Path.Match, false, value)
 	if p.answersProbe(q, found.Rule) {
 		return Result{Rule: p.Health}
 	}
-	compare := func(other Result) bool {
-		stricter, ok := stricterOf(found, other)
-		if !ok {
-			stricter = found
-			stricter.Rule = cmp.Or(found.Rule, other.Rule).refusal(400, "Bad Request", "The path is ambiguous.")
+	hasOwnReading := found.hasOwnReading
+	ok := l.tryOtherReadings(&found, &q, false, value)
+	if ok && hasOwnReading && cmp.Or(found.Rule, p.Fallback) != nil {
+		second := l.match(&q, q.Path.Match, true, value)
+		if l.tryOtherReadings(&second, &q, true, value); !found.Rule.SamePlace(second.Rule) {
+			ok = found.tighten(second)
 		}
-		stricter.Snippets = cmp.Or(found.Snippets, other.Snippets)
-		found = stricter
-		return ok
 	}
-	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
-	if r := found.Rule; r != nil && r.Run != nil && r.Run.readsTarget && value(RawTarget) != value("request_uri") {
-		compare(l.match(q.Host, q.Path.Match, q.Path, func(name string) string {
-			if name == "request_uri" {
-				name = RawTarget
-			}
-			return value(name)
-		}))
-	}
-	for _, reading := range q.Path.Others {
-		if !compare(l.match(q.Host, reading, q.Path, value)) {
-			return found
-		}
+	if !ok {
+		return found
 	}
 	if found.Rule == nil {
 		if found.Rule = p.Fallback; p.Fallback.runs() && found.Snippets == nil {
@@ -98,9 +86,37 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 		}
 	}
 	if found.Rule != nil && found.Rule.blocks(value) {
-		found.Rule = found.Rule.refusal(403, "Forbidden", "Requests from this client are not allowed.")
+		found.Rule = found.Rule.refusal(errorAnswer(403, "Forbidden", "Requests from this client are not allowed."))
 	}
 	return found
+}
+
+// tryOtherReadings adds the protection of the other readings of a request to a result. It returns false if the request
+// is refused as ambiguous.
+func (l *Listener) tryOtherReadings(found *Result, q *Request, ownReading bool, value Variables) bool {
+	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
+	if r := found.Rule; r != nil && r.Run != nil && r.Run.readsTarget && value(RawTarget) != value("request_uri") {
+		found.tighten(l.match(q, q.Path.Match, ownReading, func(name string) string {
+			if name == "request_uri" {
+				name = RawTarget
+			}
+			return value(name)
+		}))
+	}
+	for _, reading := range q.Path.Others {
+		switch other := l.match(q, reading, ownReading, value); {
+		case !q.Path.Odd:
+			if !found.tighten(other) {
+				return false
+			}
+		case !found.Rule.SamePlace(other.Rule) || other.Rule != nil && !found.Rule.Covers(other.Rule):
+			found.refuse(other)
+			return false
+		default:
+			found.Snippets = cmp.Or(found.Snippets, other.Snippets)
+		}
+	}
+	return true
 }
 
 // answersProbe reports whether Health comes before the rule for a request, which may be nil. As in nginx, it gives way
@@ -114,22 +130,27 @@ func (p *Port) answersProbe(q Request, r *Rule) bool {
 func (l *Listener) TakesStreams() bool { return l.Of != nil && l.Of.Protocol == model.ListenTLS }
 
 // match finds the rule for one reading of a path.
-func (l *Listener) match(name, path string, sent Path, value Variables) (found Result) {
+func (l *Listener) match(q *Request, path string, ownReading bool, value Variables) (found Result) {
 	var room [3]*TLS // of the name, its wildcard and every name
 	secured := room[:0]
-	l.Hosts.find(name, func(h *Host) bool {
+	l.Hosts.find(q.Host, func(h *Host) bool {
 		if h.TLS != nil {
 			secured = append(secured, h.TLS)
 		}
-		if h.Parts != nil {
-			h = h.partFor(sent.Match, value)
+		if found.hasOwnReading = h.OwnReading != nil; found.hasOwnReading && ownReading {
+			h = h.OwnReading
 		}
-		found.Rule = h.Rules.first(path, value)
+		if h.Parts != nil && q.Path.Odd {
+			h = h.partFor(path, value)
+		} else if h.Parts != nil {
+			h = h.partFor(q.Path.Match, value)
+		}
+		found.Rule = h.Rules.First(path, value)
 		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.For(h.Owner) != nil })
 		found.Security, found.Unmatched = h.Security, h.Unmatched
 		if found.Rule.runs() || found.Rule == nil && h.Server != nil {
 			found.Snippets = cmp.Or(found.Rule, h.Server)
-			found.Rule = h.runSnippets(found.Rule, path, sent, value)
+			found.Rule = h.runSnippets(found.Rule, path, q.Path, value)
 		}
 		return found.Rule != nil || !h.FallThrough
 	})

@@ -7,7 +7,7 @@ import "slices"
 func (h *Host) partFor(path string, value Variables) *Host {
 	chosen, best := h.Parts[0], (*Rule)(nil)
 	for _, part := range h.Parts {
-		r := part.Rules.first(path, value)
+		r := part.Rules.First(path, value)
 		if r != nil && (best == nil || r.Rank.CompareParts(best.Rank) > 0) ||
 			best == nil && chosen.Server == nil && part.Server != nil {
 			chosen, best = part, r

@@ -50,7 +50,7 @@ func (r *runner) passOn(to *model.SnippetPass, start string, of *Rule, settings 
 			return nil, ErrPath
 		}
 		var err error
-		if r.target, err = ParsePath(Escape(path)); err != nil {
+		if r.target, err = parseMade(path); err != nil {
 			return nil, err
 		}
 	}

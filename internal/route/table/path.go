@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"path"
 	"slices"
 	"strings"
 )
@@ -15,9 +14,12 @@ var ErrPath = errors.New("ambiguous path")
 
 // Path is the path of a request: as rules match it, and as backends get it.
 type Path struct {
-	Match   string   // without escapes, "." and ".." elements and empty elements; only %2F and %25 stay escaped
+	Match   string   // without escapes, "." and ".." elements and empty elements; but see keepEscaped
 	Escaped string   // the same elements as the client escaped them, and the empty ones between them
 	Others  []string // in the form of Match, as backends may read Escaped otherwise
+	// Odd says that it has an escaped backslash or control character. Others may then have them unescaped. So these only
+	// serve to check that all readings have the same rule, and nothing is made of them.
+	Odd bool
 }
 
 // ParsePath resolves "." and ".." in the escaped path of a request. As in nginx, empty elements do not count for rules,
@@ -26,7 +28,8 @@ type Path struct {
 // any other, because names such as RabbitMQ's virtual host "/" contain it.
 //
 // It returns ErrPath for everything that a backend could take for a way to other elements (as in CVE-2025-66490 and its
-// relatives): a backslash, a control character, ".." above the root, "..;", and "." or ".." beside an escaped slash.
+// relatives): NUL, a backslash or a control character without its escape, ".." above the root, "..;", and "." or ".."
+// beside an escaped slash, backslash or control character.
 func ParsePath(escaped string) (Path, error) {
 	if !strings.HasPrefix(escaped, "/") {
 		return Path{}, ErrPath
@@ -38,7 +41,7 @@ func ParsePath(escaped string) (Path, error) {
 	elements := strings.Split(escaped[1:], "/")
 	for i, e := range elements {
 		d, err := url.PathUnescape(e)
-		if err != nil || strings.ContainsFunc(d, refusedRune) {
+		if err != nil || strings.ContainsFunc(e, isOdd) || strings.Contains(d, "\x00") {
 			return Path{}, ErrPath
 		}
 		last := i == len(elements)-1
@@ -55,7 +58,7 @@ func ParsePath(escaped string) (Path, error) {
 		case hasSteps(d):
 			return Path{}, ErrPath
 		case d != "." && (d != "" || len(matched) > 0):
-			matched, kept = append(matched, keepEscaped.Replace(d)), append(kept, e)
+			matched, kept = append(matched, keepEscaped(d, "%/")), append(kept, e)
 			continue
 		}
 		if last { // "/a/", "/a/." and "/a/b/.." are the folder a
@@ -64,12 +67,33 @@ func ParsePath(escaped string) (Path, error) {
 	}
 	whole := "/" + strings.Join(matched, "/")
 	p := Path{Match: mergeSlashes(whole), Escaped: "/" + strings.Join(kept, "/")}
-	for _, other := range append(lenient(p.Escaped), whole, mergeSlashes(unescapeKept.Replace(whole))) { // nginx's
+	once, _ := url.PathUnescape(p.Escaped) // as nginx reads it
+	fully := unescapeAll(p.Escaped)
+	others := lenient(fully)
+	for i := range others {
+		others[i] = keepEscaped(others[i], "")
+	}
+	others = append(others, whole, mergeSlashes(once))
+	if p.Odd = strings.ContainsFunc(once, isOdd); p.Odd {
+		for _, unescaped := range slices.Compact([]string{once, fully}) {
+			more, err := oddReadings(unescaped)
+			if err != nil {
+				return Path{}, err
+			}
+			others = append(others, more...)
+		}
+	}
+	for _, other := range others {
 		if other != p.Match && !slices.Contains(p.Others, other) {
 			p.Others = append(p.Others, other)
 		}
 	}
 	return p, nil
+}
+
+// parseMade is ParsePath for a path that a rule has made, in the form of Path.Match.
+func parseMade(path string) (Path, error) {
+	return ParsePath(keepEscaped(Escape("/"+strings.TrimPrefix(path, "/")), ""))
 }
 
 func mergeSlashes(path string) string {
@@ -89,46 +113,22 @@ func EscapedPath(u *url.URL) string {
 	return cmp.Or(escaped, "/")
 }
 
-var (
-	keepEscaped  = strings.NewReplacer("%", "%25", "/", "%2F")
-	unescapeKept = strings.NewReplacer("%25", "%", "%2F", "/")
-)
-
-func refusedRune(r rune) bool { return r < ' ' || r == 0x7f || r == '\\' }
-
-// hasSteps reports whether "." or ".." stands beside an escaped slash or before a parameter.
-func hasSteps(element string) bool {
-	if !strings.ContainsAny(element, "/;") {
-		return false
-	}
-	for part := range strings.SplitSeq(element, "/") {
-		if name, _, _ := strings.Cut(part, ";"); name == "." || name == ".." {
-			return true
-		}
-	}
-	return false
+// keepEscaped escapes some characters, besides backslashes and control characters. In Path.Match, they are "%" and "/".
+func keepEscaped(text, special string) string {
+	return escapeIf(text, func(c byte) bool { return isOdd(rune(c)) || strings.IndexByte(special, c) >= 0 })
 }
 
-// lenient reads a path as the most lenient backends do: they unescape it until no escape is left, let escaped slashes
-// divide elements, and ignore parameters after a semicolon. Some then remove empty elements, and others do not.
-func lenient(escaped string) []string {
-	for range 3 {
-		d, err := url.PathUnescape(escaped)
-		if err != nil || d == escaped {
-			break
+func escapeIf(text string, wanted func(byte) bool) string {
+	var b strings.Builder
+	done := 0
+	for i := range len(text) {
+		if wanted(text[i]) {
+			b.WriteString(text[done:i])
+			fmt.Fprintf(&b, "%%%02X", text[i])
+			done = i + 1
 		}
-		escaped = d
 	}
-	elements := strings.Split(strings.ReplaceAll(escaped, "\\", "/"), "/")
-	for i, e := range elements {
-		elements[i], _, _ = strings.Cut(e, ";")
-	}
-	whole := strings.Join(elements, "/")
-	clean := path.Clean(whole)
-	if strings.HasSuffix(whole, "/") && clean != "/" {
-		clean += "/"
-	}
-	return []string{clean, whole}
+	return b.String() + text[done:]
 }
 
 // plain reports whether the path is in its normal form already. Most paths are, and cost nothing more.
@@ -170,18 +170,7 @@ func Escape(match string) string {
 	if _, err := url.PathUnescape(match); err != nil {
 		match = strings.ReplaceAll(match, "%", "%25")
 	}
-	if !LacksEscapes(match) {
-		return match
-	}
-	var b strings.Builder
-	for i := range len(match) {
-		if c := match[i]; !needsEscape(c) {
-			b.WriteByte(c)
-		} else {
-			fmt.Fprintf(&b, "%%%02X", c)
-		}
-	}
-	return b.String()
+	return escapeIf(match, needsEscape)
 }
 
 // LacksEscapes reports whether a path has a byte that a request must not contain unescaped.

@@ -3,13 +3,15 @@ package table
 import (
 	"net/url"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 )
 
 func TestAmbiguousPathsAreRefused(t *testing.T) {
 	for _, path := range []string{
-		"/a%5cb", "/a%00b", "/a%0ab", "/a%7fb", "/a/..%2fb", "/a%2F..", "/a%2f%2e%2e%2fb", "/a%2f.;x/b", "/..", "/a/../../b",
+		"/..%5C..%5Csecret", "/a%5C.", "/a/..%0D/b", "/a/.%09./b", "/a/%0A../b", "/a%5C..;x/b", "/a/%252e%252e%5Cb", "/a\rb",
+		"/a%01b%01c%01d%01e%01f", "/a%00b", "/a/..%2fb", "/a%2F..", "/a%2f%2e%2e%2fb", "/a%2f.;x/b", "/..", "/a/../../b",
 		"/%2e%2e", "/a/%2e%2e/%2E./b", "/a/..;/b", "/a/.;x=1/b", "/a/%2e%2e;/b",
 		"a", "*", "/%zz", "/%", "/a\\b", "/a\x00b",
 	} {
@@ -40,6 +42,7 @@ func TestMatchedAndForwardedPaths(t *testing.T) {
 		{"/.well-known/x", "/.well-known/x", "/.well-known/x"},
 		{"/...", "/...", "/..."},
 		{"/%3F%23", "/?#", "/%3F%23"},
+		{"/a%5cb/Icon%0d%7f", "/a%5Cb/Icon%0D%7F", "/a%5cb/Icon%0d%7f"},
 		{"/a%2fb", "/a%2Fb", "/a%2fb"},
 		{"/a%252Fb", "/a%252Fb", "/a%252Fb"}, // another path than the one before
 		{"/api/queues/%2F/q%2F", "/api/queues/%2F/q%2F", "/api/queues/%2F/q%2F"},
@@ -52,9 +55,10 @@ func TestMatchedAndForwardedPaths(t *testing.T) {
 }
 
 func FuzzParsePath(f *testing.F) {
-	for _, s := range []string{"/", "/a/../b", "/a%2eb//c/.", "/a/..//b//", "/%2e%2e", "/a/..;x"} {
+	for _, s := range []string{"/", "/a/../b", "/a%2eb//c/.", "/a/..//b//", "/%2e%2e", "/a/..;x", "/a%5Cb.%0D", "/%250D"} {
 		f.Add(s)
 	}
+	controls := regexp.MustCompile("[[:cntrl:]]")
 	f.Fuzz(func(t *testing.T, s string) {
 		p, err := ParsePath(s)
 		if err != nil {
@@ -70,6 +74,20 @@ func FuzzParsePath(f *testing.F) {
 		}
 		if u, err := url.PathUnescape(p.Escaped); err != nil || strings.Contains("/"+u+"/", "/../") {
 			t.Errorf("%q is %q for a backend that decodes it, %v", s, u, err)
+		}
+		used := p.Match + p.Escaped
+		if !p.Odd {
+			used += strings.Join(p.Others, "")
+		}
+		if controls.MatchString(used) || strings.Contains(used, `\`) {
+			t.Errorf("%q has lost an escape in %q", s, used)
+		}
+		decoded, _ := url.PathUnescape(p.Escaped)
+		for _, instead := range []string{"", "/"} {
+			read := strings.ReplaceAll(controls.ReplaceAllString(decoded, instead), `\`, "/")
+			if strings.Contains(read+"/", "/../") {
+				t.Errorf("%q is %q for some backends", s, read)
+			}
 		}
 		if strings.HasPrefix(p.Escaped, "//") || strings.Count(p.Match, "/") != strings.Count(mergeSlashes(p.Escaped), "/") {
 			t.Errorf("%q has other elements in %q than in %q", s, p.Match, p.Escaped)

@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -42,6 +43,37 @@ func (r *Rule) SameAuthPool(o *Rule) bool {
 	return r.AuthPool == o.AuthPool || r.AuthPool != nil && o.AuthPool != nil && *r.AuthPool == *o.AuthPool
 }
 
+// SamePlace reports whether two results of look-ups come from the same path of the same object, and from the same
+// part of its snippets. Either may be nil.
+func (r *Rule) SamePlace(o *Rule) bool {
+	if r == nil || o == nil {
+		return r == o
+	}
+	a, b := cmp.Or(r.Run, &noRun), cmp.Or(o.Run, &noRun)
+	return r.Source == o.Source && r.Index == o.Index && r.Written == o.Written && r.Stops() == o.Stops() &&
+		a.Where == b.Where && a.Pass == b.Pass
+}
+
+var noRun Run
+
+// tighten takes the stricter of two results. If neither is, it refuses the request, and returns false.
+func (r *Result) tighten(other Result) bool {
+	stricter, ok := stricterOf(*r, other)
+	if !ok {
+		r.refuse(other)
+		return false
+	}
+	stricter.Snippets = cmp.Or(r.Snippets, other.Snippets)
+	*r = stricter
+	return true
+}
+
+// refuse answers a request whose readings have two results.
+func (r *Result) refuse(other Result) {
+	r.Rule = cmp.Or(r.Rule, other.Rule).refusal(ambiguous)
+	r.Snippets = cmp.Or(r.Snippets, other.Snippets)
+}
+
 // stricterOf chooses between the results for two readings of a path. A rule that keeps requests out also gets those
 // that only some backends would read as its path. ok is false if neither protection includes the other.
 func stricterOf(first, other Result) (stricter Result, ok bool) {
@@ -69,11 +101,16 @@ func errorAnswer(status int, title, text string) *model.Answer {
 	return &model.Answer{Status: status, Body: model.Text{{Literal: fmt.Sprintf("%d %s\n%s\n", status, title, text)}}}
 }
 
+var ambiguous = errorAnswer(400, "Bad Request", "The path is ambiguous.")
+
+// Ambiguous reports whether a look-up has refused a request because of the readings of its path. r may be nil.
+func (r *Rule) Ambiguous() bool { return r != nil && r.Policy.Answer == ambiguous }
+
 // refusal returns a rule that answers one request for r with an error.
-func (r *Rule) refusal(status int, title, text string) *Rule {
+func (r *Rule) refusal(answer *model.Answer) *Rule {
 	out := &Rule{Match: r.Match, Source: r.Source, Host: r.Host, Written: r.Written, Default: r.Default, HSTS: r.HSTS,
 		Controller: r.Controller, AnswerProtects: true,
-		Policy: &model.RoutePolicy{Answer: errorAnswer(status, title, text)}}
+		Policy: &model.RoutePolicy{Answer: answer}}
 	out.When = nil
 	return out
 }

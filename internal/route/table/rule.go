@@ -143,7 +143,7 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	if texts.Exceeded() {
 		return Path{}, ErrPath
 	}
-	return ParsePath(Escape("/" + strings.TrimPrefix(to, "/")))
+	return parseMade(to)
 }
 
 // groupOf returns the group with a number from 1 to 9; empty if the expression has no such group.

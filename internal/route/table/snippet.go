@@ -41,9 +41,9 @@ func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables
 	out, err := r.serve(func(name string) string { return r.value(request, name) })
 	switch {
 	case errors.Is(err, ErrPath):
-		return first.refusal(400, "Bad Request", "The path is ambiguous.")
+		return first.refusal(ambiguous)
 	case err != nil || r.texts.Exceeded():
-		return first.refusal(500, "Internal Server Error", "The rules for this address take too long.")
+		return first.refusal(errorAnswer(500, "Internal Server Error", "The rules for this address take too long."))
 	}
 	return out
 }
@@ -87,7 +87,7 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 // search finds the place for the path. Lookup checks the other readings of the client's path, but not of a new one.
 func (r *runner) search(value Variables, locations []model.SnippetLocation) (place, error) {
 	find := func(path string) (place, error) {
-		return findPlace(locations, r.host.Rules.first(path, value), path)
+		return findPlace(locations, r.host.Rules.First(path, value), path)
 	}
 	to, err := find(r.Path.Match)
 	for _, reading := range r.Path.Others {

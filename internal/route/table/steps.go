@@ -2,7 +2,6 @@ package table
 
 import (
 	"cmp"
-	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -210,7 +209,7 @@ func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool
 		return true, ErrPath
 	}
 	r.setQuery(query)
-	r.Path, err = ParsePath(Escape("/" + strings.TrimPrefix(to, "/")))
+	r.Path, err = parseMade(to)
 	r.Rewritten, r.moved, r.rewrites = true, !w.Break, r.rewrites+1
 	return w.Last || w.Break, err
 }
@@ -263,13 +262,5 @@ func PathAsArgument(part, sent string) string {
 
 // EscapeArgument escapes some characters, besides spaces, control characters and those outside of ASCII.
 func EscapeArgument(text, special string) string {
-	var b strings.Builder
-	for _, c := range []byte(text) {
-		if c <= ' ' || c >= 0x7f || strings.IndexByte(special, c) >= 0 {
-			fmt.Fprintf(&b, "%%%02X", c)
-		} else {
-			b.WriteByte(c)
-		}
-	}
-	return b.String()
+	return escapeIf(text, func(c byte) bool { return c <= ' ' || c >= 0x7f || strings.IndexByte(special, c) >= 0 })
 }

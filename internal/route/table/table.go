@@ -100,6 +100,9 @@ type Host struct {
 	// Parts has a host for each namespace, if several have rules here. One of them decides alone about a request, and
 	// Rules only lists the rules of all.
 	Parts []*Host
+	// OwnReading is the host again, with the paths read as in minato's own classes. Only its protection counts.
+	// It is usually nil.
+	OwnReading *Host
 	// Server is Rule.Server for the requests that match none of Rules; nil if there are no snippets for them.
 	Server *Rule
 	// FallThrough lets the less specific hosts of the same listener have the requests that match none of Rules.
@@ -107,7 +110,7 @@ type Host struct {
 	TLS         *TLS           // nil: nobody has configured TLS for the host
 	OthersTLS   *TLS           // of a wildcard: what other namespaces have configured, for their own hosts below it
 	Security    *model.HostTLS // nil: it asks nothing of connections
-	// Unmatched has the class and the redirect to HTTPS for requests without a rule; nil: they just get error 404.
+	// Unmatched has the checks that come before error 404 for requests without a rule; nil: there are none.
 	Unmatched *Rule
 	// DefaultCertificate is that of its class, and comes before that of the listener; usually nil.
 	DefaultCertificate *model.Certificate

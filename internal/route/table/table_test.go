@@ -219,7 +219,7 @@ func TestTheFirstMatchingRuleWins(t *testing.T) {
 					want = r
 				}
 			}
-			if got := NewRules(rules...).first(path, PlainRequest); got != want {
+			if got := NewRules(rules...).First(path, PlainRequest); got != want {
 				t.Fatalf("%s gets %v, want %v", path, got, want)
 			}
 		}

@@ -72,7 +72,7 @@ func (r *ruleReader) validPath(path string) bool {
 	return valid
 }
 
-// ambiguousPath matches the paths that the proxy refuses in requests, with or without escapes.
+// ambiguousPath matches the paths that backends read in several ways, with or without escapes.
 var ambiguousPath = regexp.MustCompile(
 	`(?i)[\\\x00-\x1f\x7f]|%5c|%[01][0-9a-f]|%7f|(/|%2f)(\.|%2e){1,2}($|/|%2f|;|%3b)`)
 

@@ -62,12 +62,8 @@ func (r *reader) limits() {
 	r.Policy.Rate = r.number("limit-rate", most, 0) * kilobyte
 	r.Policy.RateAfter = r.number("limit-rate-after", most, 0) * kilobyte
 	l := &model.Limits{Burst: r.number("limit-burst-multiplier", most, burst)}
-	before := len(r.Findings)
 	l.PerSecond, l.PerMinute = r.number("limit-rps", most, 0), r.number("limit-rpm", most, 0)
 	l.Connections = r.number("limit-connections", most, 0)
-	for i := before; i < len(r.Findings); i++ {
-		r.Findings[i].Shared = false // if one of these three is invalid, ingress-nginx does not serve the Ingress
-	}
 	if name := r.renamed("limit-allowlist", "limit-whitelist"); r.written(name) != "" {
 		var err error
 		if l.Except, err = ParseRanges(r.written(name)); err != nil {

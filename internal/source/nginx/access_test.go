@@ -100,7 +100,8 @@ func TestOnlyOneListIsExemptFromLimits(t *testing.T) {
 // TestAnInvalidLimitIsADifference: ingress-nginx rejects the whole Ingress, so the result is not the same.
 func TestAnInvalidLimitIsADifference(t *testing.T) {
 	for _, name := range []string{"limit-rps", "limit-rpm", "limit-connections"} {
-		if s := readPairs(name, "5/s"); len(s.Findings) != 1 || s.Findings[0].Shared {
+		s := ReadFor(ReadInstallation(Installation{}), "default", map[string]string{Prefix + name: "5/s"})
+		if len(s.Findings) != 2 || s.Findings[1].Shared {
 			t.Errorf("%s: %#v", name, s.Findings)
 		}
 	}

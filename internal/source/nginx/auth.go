@@ -41,6 +41,8 @@ func (r *reader) external() *model.ExternalAuth {
 		e.Host = ""
 	case !authority.MatchString(e.Host):
 		r.close("auth-url", "its host can only be a name, an address or $host")
+	case r.class != nil && strings.Contains(e.Host+":", ".svc:"):
+		r.problem("auth-url", "unlike minato, ingress-nginx cannot resolve this name without the cluster's domain")
 	}
 	path := m[3]
 	if !strings.HasPrefix(path, "/") {

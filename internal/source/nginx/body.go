@@ -3,17 +3,17 @@ package nginx
 // bodies reads how requests and responses pass. Responses are always streamed, so their buffers need no settings.
 func (r *reader) bodies() {
 	p := &r.Policy.Proxying
-	r.Policy.MaxBody = r.size("proxy-body-size")
+	options, limit := []string{"off", "on"}, int64(0)
+	if r.class != nil { // the defaults of ingress-nginx
+		options, limit = []string{"on", "off"}, 1<<20
+	}
+	r.Policy.MaxBody = r.size("proxy-body-size", limit)
 	for _, name := range []string{"proxy-buffer-size", "proxy-busy-buffers-size", "proxy-max-temp-file-size"} {
-		r.size(name)
+		r.size(name, 0)
 	}
 	r.number("proxy-buffers-number", 1<<20, 0)
 	r.option("proxy-buffering", "off", "on")
-	options := []string{"off", "on"}
-	if r.class != nil {
-		options = []string{"on", "off"}
-	}
-	if memory := r.size("client-body-buffer-size"); r.option("proxy-request-buffering", options...) == "on" {
+	if memory := r.size("client-body-buffer-size", 0); r.option("proxy-request-buffering", options...) == "on" {
 		p.Buffer, p.BufferMemory = true, memory
 	}
 	if r.option("proxy-http-version", "1.1", "1.0") == "1.0" {

@@ -81,7 +81,7 @@ func (g *Global) readHeaders(keys *reader) {
 	if !keys.flagOr("hsts", true) {
 		h.HSTS = ""
 	}
-	h.Hidden = elements(keys.text("hide-headers"))
+	h.Hidden, h.Allowed = elements(keys.text("hide-headers")), elements(keys.text("global-allowed-response-headers"))
 	// Without server-tokens, ingress-nginx removes the header that allow-backend-server-header has let through.
 	allowed, tokens := keys.flag("allow-backend-server-header"), keys.flag("server-tokens")
 	h.HideServer = !allowed || !tokens

@@ -15,6 +15,7 @@
 //	configmap.go  the keys of its ConfigMap that protect all Ingresses
 //	parameters.go some of these keys as parameters of minato's own classes and Gateways
 //	restrict.go   the keys that limit annotations
+//	validation.go the values that ingress-nginx refuses
 //	text.go       text with variables
 package nginx
 
@@ -70,6 +71,7 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 	r.Policy.Unlogged = !r.flagOr("enable-access-log", true)
 	r.snippets()
 	r.restricted()
+	r.refusedValues()
 	return r.Settings
 }
 
@@ -93,6 +95,7 @@ type reader struct {
 	noFallback    bool    // a list of which minato supports nothing is refused by the caller, which says so
 	namespace     string
 	annotations   map[string]string
+	reported      []string            // the names that have a finding
 	authVariables map[string]string   // see readAuthVariables
 	authSteps     []model.SnippetStep // see authSnippet
 }
@@ -139,6 +142,7 @@ func (r *reader) problem(name, format string, v ...any) {
 	} else if r.class != nil && r.annotations[Prefix+name] == "" {
 		what = "key " + name + " of " + r.class.title()
 	}
+	r.reported = append(r.reported, name)
 	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s is %q: %s", what, value, fmt.Sprintf(format, v...)))
 }
 
@@ -203,21 +207,22 @@ func (r *reader) option(name string, options ...string) string {
 	i := slices.IndexFunc(options, func(o string) bool { return strings.EqualFold(o, s) })
 	if i < 0 {
 		r.hint(name, "write one of %s", strings.Join(options, ", "))
-		return options[0]
+		i = max(0, slices.Index(options, strings.TrimSpace(r.inherited(name))))
 	}
 	return options[i]
 }
 
-func (r *reader) size(name string) int64 {
+// size returns 0 if the annotation is not set. For an invalid value, it returns the default of the class, or otherwise.
+func (r *reader) size(name string, otherwise int64) int64 {
 	n, ok := parseSize(r.text(name))
-	if !ok {
-		report := r.hint
-		if name == "proxy-body-size" { // the default of ingress-nginx is a limit
-			report = r.problem
-		}
-		report(name, `write a size like "8m", or "0" for no limit`)
+	if ok {
+		return n
 	}
-	return n
+	r.hint(name, `write a size like "8m", or "0" for no limit`)
+	if n, ok = parseSize(r.inherited(name)); ok && r.inherited(name) != "" {
+		return n
+	}
+	return otherwise
 }
 
 // parseSize reads a size as nginx writes it: a number with k, m or g of 1024. An empty text is 0.

@@ -10,8 +10,6 @@ import (
 )
 
 var (
-	// plainReplacement matches the annotations that ingress-nginx accepts while it validates them.
-	plainReplacement = regexp.MustCompile(`^[A-Za-z0-9._~/:,?&= -]*$`)
 	// replacementWord matches a word as nginx reads it, with or without quotes.
 	replacementWord = regexp.MustCompile(`^\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"';][^\s;]*))`)
 )
@@ -39,7 +37,7 @@ func (r *reader) replacements() {
 // validated returns a value for a replacement. If the ingress-nginx of the class has ignored it, its default counts.
 func (r *reader) validated(name string) string {
 	value := r.text(name)
-	if r.class == nil || r.class.Flags.NoValidation || plainReplacement.MatchString(r.annotations[Prefix+name]) {
+	if !r.validates() || isURL(r.annotations[Prefix+name]) {
 		return value
 	}
 	r.hint(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+

@@ -218,6 +218,10 @@ func (r *reader) mirror() {
 		r.problem("mirror-target", "write an address like https://example.com$request_uri")
 		return
 	}
+	if strings.ContainsAny(host, " \t\r\n") {
+		r.hint("mirror-host", "write a host name")
+		host = ""
+	}
 	server, path := m[1], m[3]
 	if path != "" && !strings.Contains(path, "$") {
 		path += "$is_args$args"
@@ -280,15 +284,19 @@ func (r *reader) affinity() {
 	if kind == "" {
 		return
 	}
+	if a.Cookie != "" && !headerName.MatchString(strings.ReplaceAll(a.Cookie, ".", "-")) {
+		r.problem("session-cookie-name", "write letters, digits, dots, - and _")
+		a.Cookie = ""
+	}
+	if strings.ContainsAny(a.Path, "; \r\n") {
+		r.problem("session-cookie-path", "write a path without spaces and semicolons")
+		a.Path = ""
+	}
+	if (&http.Cookie{Name: "a", Domain: a.Domain}).Valid() != nil {
+		r.problem("session-cookie-domain", "write a domain such as example.com")
+		a.Domain = ""
+	}
 	a.Cookie = cmp.Or(a.Cookie, "INGRESSCOOKIE")
-	if !headerName.MatchString(a.Cookie) {
-		r.problem("session-cookie-name", "write letters, digits, - and _")
-		return
-	}
-	if strings.ContainsAny(a.Path+a.Domain, "; \r\n") {
-		r.problem("session-cookie-path", "the path and the domain of a cookie cannot have spaces or semicolons")
-		return
-	}
 	r.Policy.Affinity = a
 }
 

@@ -85,6 +85,11 @@ func (r *reader) snippets() {
 	if own.Snippet != nil && own.Closed != "" {
 		r.close("configuration-snippet", "%s", own.Closed)
 	}
+	if r.class != nil && own.Snippet != nil && slices.ContainsFunc(own.Locations, func(l model.SnippetLocation) bool {
+		return len(l.Steps) == 0
+	}) {
+		r.problem("configuration-snippet", "unlike minato, ingress-nginx answers a location in it with error 503")
+	}
 	r.applyToPaths(own)
 	all := own.Snippet
 	if r.class != nil {

@@ -90,7 +90,6 @@ func (t proxy) followRequest() {
 		r.Blame(explain.Diagnosis{Cure: "start that server, or correct auth-url in " + e.Rule.Source.String()})
 		return
 	}
-	_, ambiguous := table.ParsePath(path)
 	r.End(verdict, "the Ingress proxy answers: %s", e.Outcome)
 	r.Advice = append(r.Advice, e.Advice...)
 	switch {
@@ -120,7 +119,7 @@ func (t proxy) followRequest() {
 			d.Cure = fmt.Sprintf("correct these annotations of %s, or %s", e.Rule.Source, d.Cure)
 		}
 		r.Blame(d)
-	case e.Rule == nil && ambiguous != nil:
+	case e.Ambiguous:
 		r.Advise(`remove control characters and hidden ".." from the path, in the URL or in the redirect that leads to it`)
 	case e.Rule == nil:
 		r.Advise("`kubectl get ingresses -A` lists the hosts of all Ingresses")

@@ -1,0 +1,77 @@
+package route
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"minato/internal/model"
+)
+
+// specific makes an Ingress one of a class that was taken over, with paths of the type ImplementationSpecific.
+func specific(i *model.Ingress) *model.Ingress {
+	i.Adopted = true
+	for _, r := range i.Rules {
+		r.Paths[0].Type = model.PathStart
+	}
+	return i
+}
+
+func onlyFor(i *model.Ingress, clients string) *model.Ingress {
+	i.Policy.Access = &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix(clients)}}
+	return i
+}
+
+func TestImplementationSpecificIsAPrefixThatOpensNothing(t *testing.T) {
+	for _, host := range []string{"x", "(any)"} {
+		root := func() *model.Ingress { return newIngress(t, "a", host+" Prefix / web") }
+		api := func() *model.Ingress { return specific(newIngress(t, "b", host+" Prefix /api api")) }
+		own := api()
+		own.Adopted = false
+		const office = "10.0.0.0/8"
+		for name, c := range map[string]struct {
+			first, second *model.Ingress
+			want          string // for /api/x and /api-keys
+			differs       bool
+		}{
+			"open":                {root(), api(), "api web", false},
+			"the class minato":    {root(), own, "api api", false},
+			"a protected root":    {onlyFor(root(), office), api(), "api web", false},
+			"a protected path":    {root(), onlyFor(api(), office), "api api", true},
+			"the same protection": {onlyFor(root(), office), onlyFor(api(), office), "api web", false},
+			"two protections":     {onlyFor(root(), "192.0.2.0/24"), onlyFor(api(), office), "api 400", true},
+			"an answer":           {root(), answering(api(), 403), "403 403", true},
+			"a younger Prefix": {specific(newIngress(t, "a", host+" Prefix /api web", host+" Prefix / web")),
+				onlyFor(newIngress(t, "b", host+" Prefix /api api"), office), "api web", true},
+		} {
+			p := New(snapshot(c.first, c.second))
+			if got := answer(t, p, "x/api/x") + " " + answer(t, p, "x/api-keys"); got != c.want {
+				t.Errorf("%s, %s: got %s, want %s", host, name, got, c.want)
+			}
+			if got := problems(p, "b"); strings.Contains(got, "unlike in ingress-nginx") != c.differs {
+				t.Errorf("%s, %s: the problems are %q", host, name, got)
+			}
+			if r := routeOf(t, p, "x/api/x"); !r.Stops() && p.Pool(r.Pool()) == nil {
+				t.Errorf("%s, %s: the pool of %s is not planned", host, name, r)
+			}
+		}
+	}
+}
+
+func TestOddNamesPassIfAllReadingsHaveOneRule(t *testing.T) {
+	p := New(snapshot(newIngress(t, "a", "x Prefix / web", "x Prefix /files files"),
+		onlyFor(newIngress(t, "b", "x Prefix /admin admin", "x Prefix /files/private admin"), "10.0.0.0/8")))
+	for want, paths := range map[string]string{
+		"web":   "/Icon%0D /%5Cname /a%09b%0A /a%7F",
+		"files": "/files/mnt-my%5Cx2ddisk.mount /files/%0D%0A /files/a.%5C.b",
+		"admin": "/admin/a%5Cb /files/private/Icon%0D",
+		"400": "/admin%5Cx /admin%0D /ad%09min /admin%0Ax /ad%09min%0Bx /%5Cadmin /%5Chost/admin /files%5Cx " +
+			"/files/private%5Cx /files/%0Aprivate /files/private;a%0D /files/%2570rivate%0D",
+	} {
+		for path := range strings.FieldsSeq(paths) {
+			if got := answer(t, p, "x"+path); got != want {
+				t.Errorf("%s: got %s, want %s", path, got, want)
+			}
+		}
+	}
+}
