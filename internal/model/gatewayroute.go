@@ -179,4 +179,9 @@ type BackendTrust struct {
 	CAs    [][]byte   // DER; none: those of the system
 	// Hostnames and URIs take the place of Upstream.ServerName in the check. One of them must be in the certificate.
 	Hostnames, URIs []string
+	Pinned          bool // a backend must show one of CAs itself; its names and dates do not count
 }
+
+// PinOption is the option of a BackendTLSPolicy for BackendTrust.Pinned. It is for devices with a self-signed
+// certificate, which often has no valid name.
+const PinOption = "minato.io/pin-certificate"

@@ -112,8 +112,9 @@ type Ingress struct {
 	Pod             *proxy.Pod        // the same
 	Spool           *spool.Store      // the same
 	Budget          *connlimit.Budget // the same
-	// Dial is that of proxy.Config.
-	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Failed and Dial are those of proxy.Config.
+	Failed func(model.Failure)
+	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // BaseMemory is what an agent or a pod needs in a small cluster. The clients of its proxy may use the rest.
@@ -311,7 +312,7 @@ func (n *Node) openIngress() error {
 	n.ingress, err = proxy.New(proxy.Config{Settings: i.Settings, Netns: n.netns, Sockets: n.cfg.Sockets,
 		Addrs: n.cfg.Node.Addrs, Shared: i.Shared, Front: i.FrontPorts, Default: certificate, Log: n.cfg.Log,
 		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, DNS: i.DNS,
-		Pod: i.Pod, Spool: i.Spool, Budget: i.Budget, Dial: i.Dial})
+		Pod: i.Pod, Spool: i.Spool, Budget: i.Budget, Dial: i.Dial, Failed: i.Failed})
 	if err != nil {
 		return err
 	}

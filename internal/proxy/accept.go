@@ -110,7 +110,8 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 	opened()
 	a.served.Add(1)
 	forget := context.AfterFunc(a.life, closeSocket)
-	ended := func() { forget(); socket.Close(); a.served.Done() }
+	about := c.about
+	ended := func() { forget(); socket.Close(); about.End(); a.served.Done() }
 	if c.passthrough != nil {
 		defer ended()
 		a.front.chain.PassThrough(a.life, c.Conn, c.about, c.passthrough, c.terminated)

@@ -61,7 +61,7 @@ func (a *acceptor) enginesFor(c model.Connections) *engines {
 	head := cmp.Or(c.Head, silence)
 	e := &engines{tls: newTerminator(a.front.plan, cfg.Default, a.server.staples), retired: make(chan struct{}),
 		own:      &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log},
-		standard: nethttp.NewServer(a.life, chain, head, silence, idle, cfg.Log)}
+		standard: nethttp.NewServer(a.life, chain, head, silence, idle, cfg.Budget.HTTP2Window(), cfg.Log)}
 	if c.NoHTTP2 {
 		e.tls.config.NextProtos = []string{"http/1.1"}
 	}

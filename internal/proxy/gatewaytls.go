@@ -12,7 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/filter"
-	"minato/internal/proxy/message"
+	"minato/internal/proxy/postgres"
 	"minato/internal/proxy/upstream"
 	"minato/internal/route/table"
 )
@@ -21,22 +21,37 @@ var errUnknownName = errors.New("the Gateway does not serve the server name")
 
 // decideByListener says how a handshake at the port of a Gateway goes on. The rule is nil if the listener reads
 // requests.
-func (t *terminator) decideByListener(at *message.GatewayPort, name string) (*tls.Config, *table.Rule, error) {
-	plan := t.plan()
+func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
+	plan, at, name := t.plan(), c.gateway, c.name
 	l := filter.PortOf(plan, at, true).Listener(name)
 	if l == nil || !l.Of.Valid {
 		return nil, nil, errUnknownName
 	}
 	rule := plan.Passthrough(at.Target, name)
 	switch {
-	case l.TakesStreams() && rule == nil:
+	case (l.TakesStreams() || c.postgres) && rule == nil:
 		return nil, nil, errUnknownName
 	case l.Of.Passthrough:
 		return nil, rule, errPassedThrough
 	case len(l.Of.Certificates) == 0:
 		return nil, nil, errUnknownName
 	}
-	return t.listeners.of(l.Of), rule, nil
+	config := t.listeners.of(l.Of)
+	if rule != nil && slices.Contains(protocols, postgres.ALPN) { // crypto/tls would refuse clients with other protocols
+		config = config.Clone()
+		config.NextProtos = []string{postgres.ALPN}
+	}
+	return config, rule, nil
+}
+
+// acceptPostgres lets a client of PostgreSQL ask for TLS, at a port with TLSRoutes.
+func (t *terminator) acceptPostgres(c *opened) (err error) {
+	if at := c.about.Gateway; at != nil {
+		if port := filter.PortOf(t.plan(), at, true); port != nil && port.HasPassthrough {
+			c.Conn, c.about.Postgres, err = postgres.Accept(c.Conn)
+		}
+	}
+	return err
 }
 
 // listenerConfigs keeps the TLS configuration of each listener for as long as the listener exists, so that a handshake

@@ -67,6 +67,8 @@ type Config struct {
 	Spool     *spool.Store      // of the process, for buffered requests; nil: one in os.TempDir()
 	Budget    *connlimit.Budget // of the process; nil: the Server has it alone
 	Pod       *Pod              // nil: it runs in the namespace of a node
+	// Failed is told why a backend gave no response, at a limited rate. It may be nil, and must not block.
+	Failed func(model.Failure)
 	// Dial connects to backends; nil: as any program in Netns does.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
@@ -112,6 +114,9 @@ func (c *Config) defaults() error {
 	}
 	if c.LogWriter == nil {
 		c.LogWriter = os.Stdout
+	}
+	if c.Failed == nil {
+		c.Failed = func(model.Failure) {}
 	}
 	if c.OnChange == nil {
 		c.OnChange = func() {}
@@ -188,7 +193,7 @@ func New(cfg Config) (*Server, error) {
 	dialer.Names = &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Addrs: cfg.Addrs, Plan: s.Plan, Own: s.own,
 		LeadsHere: s.leadsHere}
 	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,
-		Spool: cfg.Spool, Budget: cfg.Budget, Names: dialer.Names,
+		Spool: cfg.Spool, Budget: cfg.Budget, Names: dialer.Names, Failed: cfg.Failed,
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
 	s.streams, s.udp.problems = newStreams(s), map[*udpTwin]string{}

@@ -9,6 +9,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
+	"minato/internal/proxy/postgres"
 	"minato/internal/proxy/wire"
 	"minato/internal/route"
 	"minato/internal/route/table"
@@ -44,8 +45,11 @@ func newTerminator(plan func() *route.Plan, fallback *tls.Certificate, staples *
 // connection that goes to a backend as a whole.
 func (t *terminator) handshake(c *opened) error {
 	c.about.TLS = true
+	if err := t.acceptPostgres(c); err != nil {
+		return err
+	}
 	batch := &wire.Batch{Conn: c.Conn}
-	hello, below := &helloConn{Conn: batch, gateway: c.about.Gateway}, net.Conn(batch)
+	hello, below := &helloConn{Conn: batch, gateway: c.about.Gateway, postgres: c.about.Postgres}, net.Conn(batch)
 	if hello.gateway != nil || t.plan().Port(route.IngressPort(true)).HasPassthrough {
 		below = hello
 	}
@@ -60,6 +64,7 @@ func (t *terminator) handshake(c *opened) error {
 	}
 	state := secure.ConnectionState()
 	hello.describe(c.about, &state)
+	c.about.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
 	c.http2, c.passthrough, c.terminated = state.NegotiatedProtocol == "h2", hello.rule, true
 	if c.Conn = batch.Collect(secure); c.http2 {
 		c.Conn = secure // net/http wants it as it is
@@ -80,7 +85,7 @@ func (t *terminator) decide(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	var config *tls.Config
 	var err error
 	if c.gateway != nil {
-		config, c.rule, err = t.decideByListener(c.gateway, c.name)
+		config, c.rule, err = t.decideByListener(c, hello.SupportedProtos)
 	} else if c.rule = t.plan().Passthrough(route.IngressPort(true), c.name); c.rule != nil {
 		err = errPassedThrough
 	} else {
@@ -97,13 +102,14 @@ func (t *terminator) decide(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 // client sends, because a backend may need it.
 type helloConn struct {
 	net.Conn
-	gateway *message.GatewayPort // nil: the port is that of Ingresses
-	kept    []byte
-	decided bool
-	mute    bool        // the proxy does not go on with the handshake
-	name    string      // the server name
-	asked   bool        // a host of Ingresses has asked for a client certificate
-	rule    *table.Rule // nil: the proxy reads requests
+	gateway  *message.GatewayPort // nil: the port is that of Ingresses
+	kept     []byte
+	postgres bool // the client has asked for TLS as one of PostgreSQL
+	decided  bool
+	mute     bool        // the proxy does not go on with the handshake
+	name     string      // the server name
+	asked    bool        // a host of Ingresses has asked for a client certificate
+	rule     *table.Rule // nil: the proxy reads requests
 }
 
 // describe records the result of the handshake.

@@ -113,7 +113,7 @@ func (u *up) startServices(api statuswriter.API) error {
 	}
 	for _, n := range u.fleet.Nodes {
 		var err error
-		if n.Services, err = node.New(u.nodeConfig(n, events, proxyChanged)); err != nil {
+		if n.Services, err = node.New(u.nodeConfig(n, api, events, proxyChanged)); err != nil {
 			return fmt.Errorf("node %s: %w", n.Name, err)
 		}
 		u.OnClose(n.Services.Close)
@@ -184,7 +184,8 @@ func (u *up) servesTarget(name string, port uint16) (listening, known bool) {
 }
 
 // nodeConfig is the Service layer of a node.
-func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxyChanged func()) node.Config {
+func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswriter.EventRecorder,
+	proxyChanged func()) node.Config {
 	c := node.Config{
 		Node: n.Node, Source: n.View, Board: u.board, Sockets: u.sockets, Log: u.opt.Log.With("node", n.Name),
 		Warn:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
@@ -196,8 +197,7 @@ func (u *up) nodeConfig(n *fleet.Node, events *statuswriter.EventRecorder, proxy
 			IsNode:    NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNode},
 		Ingress: &node.Ingress{Settings: u.cfg.Ingress, Shared: u.cfg.Host, OnChange: proxyChanged, Spool: u.spool,
 			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain,
-			DNS:    u.cfg.UpstreamDNS,
-			Budget: u.limits.Budget},
+			DNS: u.cfg.UpstreamDNS, Budget: u.limits.Budget, Failed: api.RecordFailure},
 	}
 	if u.cfg.NetworkPolicy != netpol.Off {
 		c.Ingress.Dial = u.policies.Dialer(netns.At(n.Netns))

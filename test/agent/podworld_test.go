@@ -40,6 +40,7 @@ type account struct {
 	forbidden string          // a resource
 	lease     []byte
 	leaseType string
+	events    string            // the bodies of all
 	patches   map[string]string // the last one of each Ingress
 }
 
@@ -84,7 +85,9 @@ func (a *account) answer(w http.ResponseWriter, r *http.Request, namespace, reso
 	if resource == "leases" && name != "" {
 		right += ":" + namespace + "/" + name
 	}
-	a.rights[right] = true
+	if a.rights[right] = true; resource == "events" {
+		a.events += string(body)
+	}
 	switch {
 	case resource == a.forbidden:
 		http.Error(w, "", http.StatusForbidden)

@@ -50,6 +50,8 @@ type Outside interface {
 type Workloads interface {
 	// Warnings returns what controllers have reported about an object by Events.
 	Warnings(kind string, name model.ObjectName) []string
+	// Failures returns what proxies have reported about the backends of a route, the newest first.
+	Failures(route model.ObjectRef) []model.Failure
 	// Symptoms returns what its log and its Events say about a pod that is not ready.
 	Symptoms(*model.Pod) []string
 	// Podless returns a stand-in for the pods of each workload of a namespace that has none.
@@ -72,6 +74,7 @@ func (Unseen) Gateway(netip.Addr) netip.Addr                                { re
 func (Unseen) KeptOut(_, _ netip.Addr) bool                                 { return false }
 func (Unseen) HTTPProxy(*url.URL) bool                                      { return false }
 func (Unseen) Warnings(string, model.ObjectName) []string                   { return nil }
+func (Unseen) Failures(model.ObjectRef) []model.Failure                     { return nil }
 func (Unseen) Symptoms(*model.Pod) []string                                 { return nil }
 func (Unseen) Podless(string) []model.Pod                                   { return nil }
 

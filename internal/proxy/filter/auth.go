@@ -2,7 +2,6 @@ package filter
 
 import (
 	"cmp"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -31,12 +30,13 @@ func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 
 // authFailure is for a server that has not decided about the request.
 func (x *exchange) authFailure(answer upstream.Answer, err error) *denial {
-	if err != nil {
-		x.debug("ingress: authentication failed", err)
-		return &denial{status: http.StatusInternalServerError, text: "The server for authentication did not answer."}
+	text := "The server for authentication did not answer."
+	if err == nil {
+		text, err = "The server for authentication has failed.", upstream.StatusError(answer.Status)
 	}
-	x.debug("ingress: authentication failed", fmt.Errorf("the server answered with status %d", answer.Status))
-	return &denial{status: http.StatusInternalServerError, text: "The server for authentication has failed."}
+	x.debug("ingress: authentication failed", err)
+	x.reportFailure("the server for authentication", err)
+	return &denial{status: http.StatusInternalServerError, text: text}
 }
 
 func askExternal(x *exchange, e *model.ExternalAuth) (upstream.Answer, error) {

@@ -38,7 +38,8 @@ func claimRoom(x *exchange) bool {
 	var ok bool
 	x.claim, ok = x.chain.Budget.Take(x.holder(), more)
 	if length := x.in.Body.Length; ok && x.in.Conn.HTTP2 && (length == message.Unknown || length > smallBody) {
-		ok = x.chain.windows.open(x)
+		x.inWindow = x.chain.windows.count(x, 1)
+		ok = x.inWindow
 	}
 	return !ok && x.overloaded()
 }
@@ -66,39 +67,44 @@ func (x *exchange) overloaded() bool {
 	return true
 }
 
-// windows has a claim for each connection of HTTP/2 with uploads, because these share one buffer.
+// windows has the claims for what the uploads of each connection of HTTP/2 or HTTP/3 may send ahead.
 type windows struct {
 	mu     sync.Mutex
 	byConn map[*message.Conn]window
 }
 
 type window struct {
-	claim   connlimit.Claim
-	uploads int
+	claims []connlimit.Claim // each for the window of one stream
+	ahead  int64             // bytes of all uploads
 }
 
-func (all *windows) open(x *exchange) bool {
+// count adds or subtracts an upload. It returns false if there is no room for it.
+func (all *windows) count(x *exchange, sign int64) bool {
+	limit := x.chain.Budget.HTTP2Window()
+	if x.in.Protocol == "HTTP/3.0" {
+		limit = x.chain.Budget.HTTP3Window()
+	}
+	ahead := limit.Stream
+	if length := x.in.Body.Length; length != message.Unknown {
+		ahead = min(ahead, length)
+	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	w, ok := all.byConn[x.in.Conn]
-	if !ok {
-		w.claim, ok = x.chain.Budget.TakeMemory(x.holder(), message.ClientWindow)
+	w := all.byConn[x.in.Conn]
+	w.ahead += sign * ahead
+	switch needed := int(min((w.ahead+limit.Stream-1)/limit.Stream, limit.Streams)); {
+	case needed > len(w.claims):
+		claim, ok := x.chain.Budget.TakeMemory(x.holder(), limit.Memory)
+		if !ok {
+			return false
+		}
+		w.claims = append(w.claims, claim)
+	case needed < len(w.claims):
+		w.claims[needed].Release()
+		w.claims = w.claims[:needed]
 	}
-	if ok {
-		w.uploads++
-		all.byConn[x.in.Conn], x.inWindow = w, true
+	if all.byConn[x.in.Conn] = w; w.ahead == 0 {
+		delete(all.byConn, x.in.Conn)
 	}
-	return ok
-}
-
-func (all *windows) close(c *message.Conn) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	w := all.byConn[c]
-	if w.uploads--; w.uploads > 0 {
-		all.byConn[c] = w
-		return
-	}
-	w.claim.Release()
-	delete(all.byConn, c)
+	return true
 }

@@ -76,6 +76,7 @@ type Config struct {
 	Metrics *record.Metrics
 	Access  record.Log
 	Log     *slog.Logger
+	Failed  func(model.Failure) // see proxy.Config
 }
 
 // Routes is what requests are looked up in. It is immutable.
@@ -93,6 +94,7 @@ type Chain struct {
 	answers   upstream.AnswerCache
 	mirrors   mirrors
 	windows   windows
+	failures  *failures
 	encoders  compress.Encoders
 	exchanges sync.Pool
 }
@@ -101,7 +103,7 @@ type Chain struct {
 func New(cfg Config) *Chain {
 	c := &Chain{Config: cfg, httpPort: strconv.Itoa(int(cfg.Ports.HTTP)), httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS))}
 	c.mirrors = mirrors{life: cfg.Names.Dialer.Life, log: cfg.Log, copies: map[*upstream.Pool]int{}}
-	c.windows.byConn = map[*message.Conn]window{}
+	c.windows.byConn, c.failures = map[*message.Conn]window{}, newFailures()
 	c.exchanges.New = func() any { return newExchange(c) }
 	return c
 }

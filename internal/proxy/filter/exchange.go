@@ -110,7 +110,7 @@ func (x *exchange) end() {
 		x.call.End()
 	}
 	if x.claim.Release(); x.inWindow {
-		c.windows.close(x.in.Conn)
+		c.windows.count(x, -1)
 	}
 	if x.rule != nil {
 		r.Source = x.rule.Source

@@ -22,6 +22,10 @@ func (x *exchange) fail(err error) bool {
 		return x.drop(0) // nobody is there to read an answer
 	case errors.Is(err, connlimit.ErrNoRoom):
 		return x.overloaded()
+	case !errors.Is(err, upstream.ErrNoBackend):
+		x.reportFailure(x.pool.Title(), err)
+	}
+	switch {
 	case x.failure != 0:
 		return x.refuse(x.failure, "The backend has failed, and so has the default backend.")
 	case errors.Is(err, upstream.ErrNoBackend) && x.class != nil && x.rule.Default &&
@@ -36,7 +40,7 @@ func (x *exchange) fail(err error) bool {
 }
 
 // replaceError lets the default backend of a rule answer errors. As in ingress-nginx, it gets the path "/". Only in a
-// class that was taken over does it get the method and a buffered body too. It is asked only once.
+// class that was taken over does it get the query, the method and a buffered body too. It is asked only once.
 func replaceError(x *exchange) {
 	if x.source == fromPolicy || x.failure != 0 || !slices.Contains(x.policy.Errors, x.response.Status) ||
 		x.source == fromBackend && x.policy.OwnErrorsOnly {
@@ -58,6 +62,9 @@ func replaceError(x *exchange) {
 		method, body = x.in.Method, x.out.Body
 	}
 	x.out = message.Request{Method: method, Path: "/", Header: x.out.Header, Body: body}
+	if x.class != nil {
+		x.out.Query = x.in.Query
+	}
 	buildHeader(x)
 	if x.out.Upgrade = ""; !repeats {
 		x.out.Header.Del("Content-Type")

@@ -7,6 +7,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/message"
+	"minato/internal/proxy/upstream"
 )
 
 // forwardedHeader appends the header for other servers to h. It is that of ingress-nginx with its defaults: what the
@@ -118,7 +119,7 @@ func forward(x *exchange) bool {
 		return true
 	}
 	x.answer(0)
-	x.source = fromBackend
+	x.source, x.call.Client = fromBackend, upstream.Client{Request: x.in, Addr: x.addr}
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.fail(err)
 	}

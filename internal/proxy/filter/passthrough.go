@@ -33,7 +33,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 		x.drop(http.StatusForbidden)
 		return
 	}
-	pool, how := rule.Pool(), upstream.Stream{Plain: terminated}
+	pool, how := rule.Pool(), upstream.Stream{Plain: terminated, Postgres: about.Postgres}
 	if x.gateway != nil {
 		b := rule.Choose(rand.Int())
 		if b == nil || b.Status != 0 {
@@ -46,6 +46,8 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 	if err != nil {
 		if x.drop(http.StatusBadGateway); errors.Is(err, upstream.ErrNoBackend) {
 			x.drop(http.StatusServiceUnavailable)
+		} else {
+			x.reportFailure(x.routes.Pools.Get(pool).Title(), err)
 		}
 		x.debug("ingress: TLS passthrough failed", err)
 		return

@@ -36,6 +36,7 @@ type call struct {
 	conn     *backendConn // nil once the response has been read
 	upload   *upload      // nil unless the request has a Stream
 	reusable bool         // the connection may be kept after the response
+	sloppy   bool         // the response had a malformed line
 	out      []byte       // the request, as far as it is in memory
 	in       *bufio.Reader
 	head     head
@@ -49,7 +50,7 @@ var calls = sync.Pool{New: func() any { return &call{in: bufio.NewReaderSize(nil
 // request is repeatable, RoundTrip then sends it once more, over a new connection.
 func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) (err error) {
 	x := calls.Get().(*call)
-	x.client = c
+	x.client, x.sloppy = c, false
 	if x.out, err = appendRequest(x.out, req); err == nil {
 		err = x.send(ctx, req, c.idle.take(x.scratch[:]))
 	}

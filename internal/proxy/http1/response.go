@@ -51,22 +51,26 @@ func (x *call) readHead(res *message.Response) (protocol string, err error) {
 		if line, err = x.head.unfoldedLine(x.in); err != nil || line == "" {
 			return protocol, err
 		}
-		if !addLeniently(&res.Header, line) {
+		if f, ok := field(line); ok {
+			res.Header.Add(f.Name, trim(f.Value))
+		} else if x.sloppy = true; mayFrame(line) {
 			return "", errMalformed
 		}
 	}
 }
 
-// addLeniently adds a line of a response to its header. Small devices send names with spaces, so those are dropped,
-// unless the framing depends on them.
-func addLeniently(h *message.Header, line string) bool {
-	f, ok := field(line)
-	if ok {
-		h.Add(f.Name, trim(f.Value))
-		return true
-	}
-	return line[0] != ' ' && isToken(strings.ReplaceAll(f.Name, " ", "")) && isText(f.Value) &&
-		!message.Framing(trim(f.Name))
+// mayFrame reports whether some reader could take a malformed line for one that says where the head or the body ends.
+// Other malformed lines are dropped, because small devices send them.
+func mayFrame(line string) bool {
+	name, _, _ := strings.Cut(strings.TrimLeft(line, ":"), ":")
+	letters := strings.Map(func(r rune) rune {
+		if r < 'A' || r > 'Z' {
+			return -1
+		}
+		return r
+	}, strings.ToUpper(name))
+	return line[0] <= ' ' || !isText(line) || strings.Contains(letters, "CONTENTLENGTH") ||
+		strings.Contains(letters, "TRANSFERENCODING")
 }
 
 // framing returns what the header of a response says about its body. ok is false if that is ambiguous.
@@ -94,7 +98,7 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 	if length == message.Unknown && announcesFraming(res.Header) { // the client may get the body in chunks
 		res.Header.Del("Trailer")
 	}
-	x.reusable = !req.Last && persists(protocol, res.Header) && !(chunked && length >= 0)
+	x.reusable = !req.Last && !x.sloppy && persists(protocol, res.Header) && !(chunked && length >= 0)
 	if chunked {
 		length = message.Unknown
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/textproto"
 	"reflect"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -128,6 +129,27 @@ func endToEnd(h http.Header) http.Header {
 	return kept
 }
 
+var (
+	heads     = regexp.MustCompile(`^(HTTP/1\.. +1(?s:.*?)\n\r?\n)*(?s:.*?)\n\r?\n`)
+	wellNamed = regexp.MustCompile("^[-!#$%&'*+.^`|~\\w]+:")
+)
+
+// withoutMalformedLines removes the lines of the heads that net/http would refuse, with their folds.
+func withoutMalformedLines(answer string) string {
+	var clean strings.Builder
+	all, first, keep := heads.FindString(answer), true, true
+	for line := range strings.Lines(all) {
+		empty := line == "\n" || line == "\r\n"
+		if line[0] != ' ' && line[0] != '\t' {
+			keep = first || empty || wellNamed.MatchString(line)
+		}
+		if first = empty; keep {
+			clean.WriteString(line)
+		}
+	}
+	return clean.String() + answer[len(all):]
+}
+
 func checkRelayed(t *testing.T, r relayed, answer string, s situation) {
 	client := newReference(r.toClient, nil)
 	got, _, gotErr := readResponses(client, s.method())
@@ -137,7 +159,11 @@ func checkRelayed(t *testing.T, r relayed, answer string, s situation) {
 		}
 		return
 	}
-	backend := newReference(answer, s.end())
+	clean := withoutMalformedLines(answer)
+	if clean != answer && r.outcome == "kept" {
+		t.Fatal("the connection is kept after a malformed line")
+	}
+	backend := newReference(clean, s.end())
 	want, last, err := readResponses(backend, s.method())
 	if err != nil || gotErr != nil || client.rest() != "" {
 		t.Fatalf("sent %q: %v; from the backend: %v", r.toClient, gotErr, err)

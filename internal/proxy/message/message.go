@@ -86,10 +86,8 @@ func (r *Response) AcceptSwitch(req *Request) bool {
 const (
 	MaxRequestHead  = 36 << 10 // bytes of the request line and the header
 	MaxResponseHead = 1 << 20
-	MaxIdleConns    = 320 // to one backend, as in ingress-nginx
-	// With HTTP/2, so many bytes can wait in the proxy: of all bodies on a client's connection, and of one response.
-	ClientWindow  = 1 << 20
-	BackendWindow = 256 << 10
+	MaxIdleConns    = 320       // to one backend, as in ingress-nginx
+	BackendWindow   = 256 << 10 // bytes of a response over HTTP/2 that can wait in the proxy
 )
 
 // Conn describes the connection of a client.
@@ -111,6 +109,27 @@ type Conn struct {
 	// HasTwin says whether the same port serves HTTP/3 now; nil if it never does.
 	HasTwin *atomic.Bool
 	Limited *connlimit.Slot // may be closed between requests; nil if its listener has no limit
+	// Postgres says that the backend of a TLS connection must be asked for TLS, as PostgreSQL wants it.
+	Postgres bool
+
+	ended atomic.Bool
+	atEnd atomic.Pointer[func(*Conn)]
+}
+
+// AtEnd sets the one function that End calls. It returns false if the connection has ended already.
+func (c *Conn) AtEnd(f func(*Conn)) bool {
+	c.atEnd.Store(&f)
+	return !c.ended.Load()
+}
+
+// Awaited reports whether AtEnd was called.
+func (c *Conn) Awaited() bool { return c.atEnd.Load() != nil }
+
+// End says that the connection brings no more requests.
+func (c *Conn) End() {
+	if c.ended.Store(true); c.Awaited() {
+		(*c.atEnd.Load())(c)
+	}
 }
 
 // GatewayPort is a port of a Gateway. Its Target may later belong to another port, but its connections never do.

@@ -37,6 +37,9 @@ var exchanges = sync.Pool{New: func() any { return new(exchange) }}
 // serve gives a request of net/http to the handler.
 func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence time.Duration) {
 	growStack()
+	if r.ProtoMajor == 2 && r.ContentLength != 0 {
+		defer r.Body.Close() // or its buffer stays, uncounted, while the end of the response waits for the client
+	}
 	x := exchanges.Get().(*exchange)
 	*x = exchange{w: w, control: *http.NewResponseController(w), silence: silence,
 		client: r.Context().Value(clientKey{}).(*client)}

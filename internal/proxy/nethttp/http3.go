@@ -64,10 +64,6 @@ type quicKey struct{}
 // streamMemory is what a stream needs for the largest head, whose buffer doubles, and for its goroutine.
 const streamMemory = 80 << 10
 
-// streamWindow is what a client may send ahead on a stream, as in nginx; a connection has twice that. The windows do
-// not grow, because quic-go needs up to 60 times their size for tiny frames.
-const streamWindow = 64 << 10
-
 // Serve accepts clients until stop ends. It then refuses new ones and new requests, and returns when the running
 // requests have ended, or life has. The caller closes the socket afterwards.
 func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
@@ -87,10 +83,12 @@ func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
 			return context.WithValue(c.Context, quicKey{}, c), nil
 		}}
 	defer transport.Close()
+	window := h.Budget.HTTP3Window()
+	streamWindow, connWindow := uint64(window.Stream), uint64(window.Connection())
 	listener, err := transport.Listen(http3.ConfigureTLSConfig(h.TLS), &quic.Config{
 		MaxIncomingStreams: 128, MaxIncomingUniStreams: 16, RequireStreamCreditRelease: true,
-		InitialStreamReceiveWindow: streamWindow, InitialConnectionReceiveWindow: 2 * streamWindow,
-		MaxStreamReceiveWindow: streamWindow, MaxConnectionReceiveWindow: 2 * streamWindow,
+		InitialStreamReceiveWindow: streamWindow, InitialConnectionReceiveWindow: connWindow,
+		MaxStreamReceiveWindow: streamWindow, MaxConnectionReceiveWindow: connWindow,
 		MaxIdleTimeout: h.Silence, KeepAlivePeriod: 20 * time.Second}) // conntrack must not forget a slow request
 	if err != nil {
 		return err
@@ -129,6 +127,7 @@ func farewell(c *quic.Conn) {
 func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	c := conn.Context().Value(quicKey{}).(*quicConn)
 	c.conn, c.about = conn, c.Describe(conn.ConnectionState().TLS)
+	defer c.about.End()
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer farewell(conn)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"minato/internal/proxy/message"
+	"minato/internal/sys/connlimit"
 )
 
 // earlyHints is a message.Handler that sends these hints before each response.
@@ -33,7 +34,8 @@ func TestAResetDuringEarlyHintsLeavesTheirHeaderAlone(t *testing.T) {
 	for i := range 50 {
 		hints.Add(fmt.Sprint("Link-", i), "</a>")
 	}
-	s := NewServer(t.Context(), earlyHints(hints), time.Minute, time.Minute, time.Minute, slog.New(slog.DiscardHandler))
+	s := NewServer(t.Context(), earlyHints(hints), time.Minute, time.Minute, time.Minute, connlimit.Window{},
+		slog.New(slog.DiscardHandler))
 	defer s.Shutdown(t.Context(), 0, func() {})
 	c, server := net.Pipe()
 	defer c.Close()

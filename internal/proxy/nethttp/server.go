@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"minato/internal/proxy/message"
+	"minato/internal/sys/connlimit"
 	"minato/internal/sys/drain"
 )
 
@@ -25,7 +26,7 @@ type Server struct {
 	requests sync.WaitGroup // also tunnels, which http.Server does not know
 
 	mu      sync.Mutex
-	clients map[net.Conn]*client // until the connection has its context
+	clients map[net.Conn]*client
 }
 
 // client is what the Server knows of a connection.
@@ -39,7 +40,8 @@ type clientKey struct{}
 
 // NewServer starts a Server, which runs until Shutdown. A client has the time head for the head of a request,
 // silence within a body, and idle between requests. Requests and tunnels are cancelled when ctx ends.
-func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.Duration, log *slog.Logger) *Server {
+func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.Duration, window connlimit.Window,
+	log *slog.Logger) *Server {
 	s := &Server{life: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*client{}}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -55,16 +57,15 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			client := s.clients[c]
-			delete(s.clients, c)
-			return context.WithValue(ctx, clientKey{}, client)
+			return context.WithValue(ctx, clientKey{}, s.clients[c])
 		},
+		ConnState:         s.forgetEnded,
 		ReadHeaderTimeout: head,
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    message.MaxRequestHead - 4<<10, // it allows 4 KB more
 		Protocols:         protocols,
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10, // those of nginx
-			MaxReceiveBufferPerConnection: message.ClientWindow},
+			MaxReceiveBufferPerStream: int(window.Stream), MaxReceiveBufferPerConnection: int(window.Connection())},
 		TLSConfig: &tls.Config{NextProtos: []string{"h2"}}, // enables HTTP/2
 		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 
@@ -74,6 +75,19 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 	go s.http.Serve(&listener{s.queue, sync.OnceFunc(func() { close(listening) })})
 	<-listening // or Shutdown could come first, and nobody would take the last connections
 	return s
+}
+
+func (s *Server) forgetEnded(c net.Conn, state http.ConnState) {
+	if state != http.StateClosed && state != http.StateHijacked {
+		return
+	}
+	s.mu.Lock()
+	client := s.clients[c]
+	delete(s.clients, c)
+	s.mu.Unlock()
+	if client != nil {
+		client.about.End()
+	}
 }
 
 // Add takes over a connection. With HTTP/2, it is a *tls.Conn that has agreed on that, or one without TLS.

@@ -69,7 +69,7 @@ func (n *Names) Post(ctx context.Context, address, contentType string, content [
 	case err != nil:
 		return nil, err
 	case a.Status != http.StatusOK:
-		return nil, fmt.Errorf("the response has status %d", a.Status)
+		return nil, StatusError(a.Status)
 	case a.Body == nil:
 		return nil, fmt.Errorf("the response has broken off, or has more than %d bytes", limit)
 	default:

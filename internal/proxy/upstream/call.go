@@ -23,11 +23,13 @@ var ErrNoBackend = errors.New("no backend is ready")
 type Call struct {
 	Choice
 	Limits
+	Client   Client
 	Endpoint *Endpoint // that has the request, or had it last; nil if none had
 	Retries  int       // attempts after the first
 	Trace    *Trace    // nil: the attempts are not recorded
 
-	timer *attemptTimer // of the last attempt; nil if it has no limit
+	private *Endpoint     // the copy of Endpoint that has the request; nil without a login
+	timer   *attemptTimer // of the last attempt; nil if it has no limit
 }
 
 // RoundTrip sends a request to one of the pool's backends, and to another one where that cannot have done any harm:
@@ -37,15 +39,16 @@ func (c *Call) RoundTrip(ctx context.Context, p *Pool, req *message.Request, res
 		return c.roundTripWithin(ctx, p, req, res)
 	}
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
-		err = e.transport.RoundTrip(ctx, req, res)
+		err = c.send(ctx, p, e, req, res)
 		return err != nil && ctx.Err() == nil && (unreached(err) || req.Repeatable()), err
 	})
 }
 
 // Stream says how a whole connection of a client goes to a backend.
 type Stream struct {
-	Plain   bool          // the proxy has terminated TLS, so it begins its own if the pool wants TLS
-	Silence time.Duration // in which neither side sends anything; 0 means no limit
+	Plain    bool          // the proxy has terminated TLS, so it begins its own if the pool wants TLS
+	Postgres bool          // see message.Conn
+	Silence  time.Duration // in which neither side sends anything; 0 means no limit
 }
 
 // Connect returns a connection to one of the pool's backends.
@@ -63,6 +66,10 @@ func (c *Call) End() {
 		c.timer.end()
 		c.timer = nil
 	}
+	if c.private != nil {
+		c.private.end()
+		c.private = nil
+	}
 	if c.Endpoint != nil {
 		c.Endpoint.end()
 		c.Endpoint = nil
@@ -75,6 +82,7 @@ func (c *Call) try(p *Pool, attempt func(*Endpoint) (again bool, err error)) err
 	if p == nil {
 		return ErrNoBackend
 	}
+	c.loggedIn = p.dialer.logins.endpointOf(c.Client, p)
 	return c.tryAfter(nil, p, attempt)
 }
 

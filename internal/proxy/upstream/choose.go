@@ -13,11 +13,16 @@ type Choice struct {
 	Hashed bool   // requests with the same Key go to the same backend
 	Key    string
 	Tries  int // how many backends are tried at most; 0: three, as in ingress-nginx
+
+	loggedIn *Endpoint // see login.go; usually nil
 }
 
-// choose takes the backend of the client's session, or that of the request's hash, or else any. It is nil when there
-// is none that was not tried.
+// choose takes the backend of the client's login or session, or that of the request's hash, or else any. It is nil
+// when there is none that was not tried.
 func (c *Choice) choose(all, tried []*Endpoint) *Endpoint {
+	if e := c.loggedIn; e != nil && slices.Contains(all, e) && !slices.Contains(tried, e) {
+		return e
+	}
 	if e := named(all, c.ID); e != nil && !slices.Contains(tried, e) {
 		return e
 	}

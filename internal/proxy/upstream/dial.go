@@ -13,6 +13,7 @@ import (
 	"minato/internal/proxy/http1"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/nethttp"
+	"minato/internal/proxy/postgres"
 	"minato/internal/proxy/wire"
 	"minato/internal/sys/connlimit"
 )
@@ -32,7 +33,8 @@ type Dialer struct {
 	// Lookup asks DNS for the names outside of the cluster; see LookupAt.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 
-	cache lookupCache
+	cache  lookupCache
+	logins logins
 }
 
 // transport returns the engine for one backend.
@@ -109,6 +111,9 @@ func (d *Dialer) dialStream(ctx context.Context, addr netip.AddrPort, u model.Up
 	if how.Silence > 0 {
 		top, err = wire.NewBackend(c, how.Silence, how.Silence)
 	}
+	if err == nil && how.Postgres && (!how.Plain || u.Protocol.TLS()) {
+		err = d.askPostgres(ctx, top, u)
+	}
 	if err == nil && how.Plain && u.Protocol.TLS() {
 		top, err = d.handshake(ctx, top, u, tlsConfig(u))
 	}
@@ -123,7 +128,21 @@ func (d *Dialer) handshake(ctx context.Context, c net.Conn, u model.Upstream, se
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
 	defer cancel()
 	client := tls.Client(c, secure)
-	return client, client.HandshakeContext(ctx)
+	if err := client.HandshakeContext(ctx); err != nil {
+		return nil, handshakeError{err}
+	}
+	return client, nil
+}
+
+// askPostgres has the same time as a handshake.
+func (d *Dialer) askPostgres(ctx context.Context, c net.Conn, u model.Upstream) error {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	if err := postgres.Ask(c); err != nil {
+		return handshakeError{cmp.Or(ctx.Err(), err)}
+	}
+	return nil
 }
 
 func (d *Dialer) connect(ctx context.Context, owner connlimit.Idler, addr netip.AddrPort,

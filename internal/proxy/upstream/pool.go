@@ -41,6 +41,7 @@ func (all Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
 			return
 		case have == nil:
 			have = newPool(all.dialer, name.Upstream)
+			have.service = name.Service
 			all.byName = all.byName.Set(name, have)
 		}
 		have.update(planned)
@@ -62,6 +63,7 @@ func (all Pools) Close() {
 // Pool is the backends of one route.Pool, over its whole life. Ready and Has may be called on nil.
 type Pool struct {
 	Upstream  model.Upstream
+	service   model.ServiceName // zero if it has none
 	dialer    *Dialer
 	server    Server // zero unless a URL names it
 	endpoints atomic.Pointer[[]*Endpoint]
@@ -76,6 +78,14 @@ func newPool(d *Dialer, u model.Upstream) *Pool {
 	p := &Pool{dialer: d, Upstream: u}
 	p.endpoints.Store(new([]*Endpoint))
 	return p
+}
+
+// Title names the pool in a sentence.
+func (p *Pool) Title() string {
+	if p.service.Name == "" {
+		return "the server of a snippet"
+	}
+	return "Service " + p.service.String()
 }
 
 // Ready reports whether there is a backend.
@@ -129,11 +139,7 @@ func (p *Pool) setEndpoints(keys []backendKey) {
 	for _, key := range keys {
 		e := gone[key]
 		if delete(gone, key); e == nil {
-			u := p.Upstream
-			if key.verified {
-				u.Trust = new(model.BackendTrust)
-			}
-			e = newEndpoint(key, p.dialer.transport(key.Addr, u))
+			e = p.newEndpoint(key)
 		}
 		next = append(next, e)
 	}
@@ -141,4 +147,12 @@ func (p *Pool) setEndpoints(keys []backendKey) {
 	for _, e := range gone {
 		e.retire()
 	}
+}
+
+func (p *Pool) newEndpoint(key backendKey) *Endpoint {
+	u := p.Upstream
+	if key.verified {
+		u.Trust = new(model.BackendTrust)
+	}
+	return newEndpoint(key, p.dialer.transport(key.Addr, u))
 }

@@ -37,7 +37,7 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 		if c.overdue() {
 			return false, context.DeadlineExceeded
 		}
-		err = e.transport.RoundTrip(c.limit(ctx), req, res)
+		err = c.send(c.limit(ctx), p, e, req, res)
 		switch {
 		case err != nil && c.timer.expired():
 			return c.Retry != nil && (unreached(err) || req.Repeatable()), context.DeadlineExceeded
@@ -62,7 +62,7 @@ func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Reque
 		(r.AnyMethod || req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK")
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
 		attempts++
-		err = e.transport.RoundTrip(ctx, req, res)
+		err = c.send(ctx, p, e, req, res)
 		switch {
 		case attempts == c.tries() || ctx.Err() != nil || r.Within > 0 && time.Since(began) >= r.Within:
 			return false, err

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -69,6 +70,16 @@ func applyAnnotations(config *tls.Config, b model.BackendTLS) {
 // verify checks the chain of a backend, which is not empty. crypto/tls could check only the name that it has sent.
 func verify(chain []*x509.Certificate, roots *x509.CertPool, u model.Upstream) error {
 	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	listed := slices.ContainsFunc(u.Trust.CAs, func(der []byte) bool { return bytes.Equal(der, leaf.Raw) })
+	switch {
+	case u.Trust.Pinned && listed:
+		return nil
+	case u.Trust.Pinned:
+		return fmt.Errorf("the certificate is not the one that BackendTLSPolicy %s pins", u.Trust.Policy)
+	case listed && len(leaf.DNSNames)+len(leaf.IPAddresses)+len(leaf.URIs) == 0:
+		return fmt.Errorf(`the certificate has only a common name; give BackendTLSPolicy %s the option %s: "true"`,
+			u.Trust.Policy, model.PinOption)
+	}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}

@@ -234,7 +234,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	if a.Components.Ingress {
 		c.Ingress = &node.Ingress{Settings: a.Ingress, Shared: true, FrontPorts: statuswriter.FrontPorts, Grace: drainTime,
 			OnChange: a.ingressChanged, CertificateFile: a.stateFile("ingress-default.pem"), Domain: a.DNS.Domain,
-			Spool: spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.Spare}, c.Log), Budget: a.limits.Budget}
+			Spool: spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.Spare}, c.Log), Budget: a.limits.Budget,
+			Failed: a.api.RecordFailure}
 	}
 	return c
 }

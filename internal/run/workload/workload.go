@@ -248,7 +248,8 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 		b.Policy.GatewayClass, b.Policy.ProxyProtocol = i.Class, len(i.ProxyProtocol) > 0
 	})
 	c.Ingress = &node.Ingress{Settings: i.Settings, Domain: w.Domain, FrontPorts: statuswriter.FrontPorts,
-		Grace: lastRequests, Pod: &proxy.Pod{Service: i.Service}, OnChange: w.targets.Notify, Budget: limits.Budget}
+		Grace: lastRequests, Pod: &proxy.Pod{Service: i.Service}, OnChange: w.targets.Notify, Budget: limits.Budget,
+		Failed: w.api.RecordFailure}
 	if i.HostPorts {
 		c.Ingress.Pod.RangesOf = i.Service
 	}

@@ -64,9 +64,8 @@ func (j *join) joinPolicy() (*model.BackendPolicy, *backendTLS) {
 		invalid = problemf(v1.BackendTLSPolicyReasonNoValidCACertificate, "no CA is valid: %s", unresolved)
 	case len(refs) == 0 && !system:
 		invalid = problemf(v1.PolicyReasonInvalid, "it needs caCertificateRefs, or wellKnownCACertificates: System")
-	case len(j.policy.Options) > 0 && !j.foreign:
-		invalid = problemf(v1.PolicyReasonInvalid, "minato does not know the options %s; remove them",
-			joined(slices.Sorted(maps.Keys(j.policy.Options))))
+	case !j.foreign:
+		trust.Pinned, invalid = j.readOptions()
 	}
 	for _, name := range api.SubjectAltNames {
 		switch name.Type {
@@ -86,6 +85,24 @@ func (j *join) joinPolicy() (*model.BackendPolicy, *backendTLS) {
 		return p, &backendTLS{problem: fmt.Sprintf("%s is invalid: %s", j.Ref, invalid.message)}
 	}
 	return p, &backendTLS{serverName: string(api.Hostname), trust: trust}
+}
+
+func (j *join) readOptions() (pinned bool, invalid *problem) {
+	others := maps.Clone(j.policy.Options)
+	value, given := others[model.PinOption]
+	delete(others, model.PinOption)
+	switch api := j.policy.Validation; {
+	case len(others) > 0:
+		invalid = problemf(v1.PolicyReasonInvalid, "minato does not know the options %s; remove them",
+			joined(slices.Sorted(maps.Keys(others))))
+	case given && value != "true" && value != "false":
+		invalid = problemf(v1.PolicyReasonInvalid, `the option %s is %q; write "true" or "false"`, model.PinOption,
+			value)
+	case value == "true" && (len(api.CACertificateRefs) == 0 || len(api.SubjectAltNames) > 0):
+		invalid = problemf(v1.PolicyReasonInvalid, "the option %s needs the backend's own certificate in "+
+			"caCertificateRefs, and no subjectAltNames", model.PinOption)
+	}
+	return value == "true", invalid
 }
 
 // ancestors returns the Gateways whose routes use a Service of the policy.

@@ -1,13 +1,11 @@
 package kube
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -222,28 +220,4 @@ func (p *Pods) NamespaceLabels(namespace string) (labels map[string]string, know
 // labelsOf includes the label that the API gives to every namespace.
 func labelsOf(o *corev1.Namespace) map[string]string {
 	return labels.Merge(labels.Set{corev1.LabelMetadataName: o.Name}, o.Labels)
-}
-
-// Warnings returns the newest warning of each reason among the Events about an object, with its author. An account
-// without the right for Events finds none.
-func (p *Pods) Warnings(kind string, name model.ObjectName) (texts []string) {
-	if p.Client == nil {
-		return nil
-	}
-	list, err := p.Client.CoreV1().Events(name.Namespace).List(p.Ctx, metav1.ListOptions{FieldSelector: fields.Set{
-		"involvedObject.kind": kind, "involvedObject.name": name.Name, "type": corev1.EventTypeWarning}.String()})
-	if p.failed(err, "events", name.Namespace) {
-		return nil
-	}
-	slices.SortStableFunc(list.Items, func(a, b corev1.Event) int { return b.LastTimestamp.Compare(a.LastTimestamp.Time) })
-	seen := map[string]bool{}
-	for _, e := range list.Items {
-		o := e.InvolvedObject
-		if o.Kind == kind && o.Name == name.Name && e.Type == corev1.EventTypeWarning && !seen[e.Reason] {
-			seen[e.Reason] = true
-			author := cmp.Or(e.Source.Component, e.ReportingController, "a controller")
-			texts = append(texts, firstLine(author+" has reported "+e.Reason+": "+strings.TrimSpace(e.Message)))
-		}
-	}
-	return texts
 }

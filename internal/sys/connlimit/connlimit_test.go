@@ -168,7 +168,7 @@ func TestHandshakesOfQUICGetAnEighthOfTheConnections(t *testing.T) {
 }
 
 func TestOneClientGetsFewConnectionsOfQUIC(t *testing.T) {
-	for memory, want := range map[int64]int{192 << 20: 12, 64 << 30: 64} {
+	for memory, want := range map[int64]int{192 << 20: 4, 1152 << 20: 12, 64 << 30: 64} {
 		b, got := For(4096, memory, slog.New(slog.DiscardHandler)).Budget, 0
 		for b.Connect(netip.MustParseAddr("192.0.2.1"), func() {}) != nil {
 			got++

@@ -12,14 +12,12 @@ type Handshake struct {
 	done func()
 }
 
-// quicMemory is twice what quic-go needs for a client that fills its window with frames of one byte.
-const quicMemory = 16 << 20
-
 // Connect counts a connection of QUIC among those of the HTTP proxies. It returns nil at a limit. closeConn is called
 // if the connection has to make room. The limits are low, since a client that is refused uses TCP: handshakes get an
 // eighth of all connections, and one client half of that at most.
 func (b *Budget) Connect(from netip.Addr, closeConn func()) *Handshake {
 	g, client := b.limits.group(proxies), Client(from)
+	window := b.HTTP3Window()
 	count := func(handshakes, conns int) (fits bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -27,7 +25,7 @@ func (b *Budget) Connect(from netip.Addr, closeConn func()) *Handshake {
 		if g.quic[client] += conns; g.quic[client] == 0 {
 			delete(g.quic, client)
 		}
-		most := max(min(g.limit/16, int(b.limits.memory/quicMemory)), 2)
+		most := max(min(g.limit/16, int(b.limits.memory/2/(window.Streams*window.Memory))), 2) // it may fill each one
 		if fits = g.handshakes <= max(g.limit/8, 4) && g.quic[client] <= most; !fits && conns > 0 {
 			g.refused++
 		}

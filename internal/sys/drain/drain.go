@@ -39,8 +39,8 @@ type Server struct {
 	listeners []net.Listener
 }
 
-// New wraps an http.Server that does not serve yet. It replaces the Handler and ConnState, so ConnState must not be
-// set. It also sets timeouts where there are none.
+// New wraps an http.Server that does not serve yet. It wraps the Handler and ConnState, and sets timeouts where
+// there are none.
 func New(s *http.Server) *Server {
 	if s.IdleTimeout == 0 {
 		s.IdleTimeout = idle
@@ -49,7 +49,7 @@ func New(s *http.Server) *Server {
 		s.ReadHeaderTimeout = header
 	}
 	d := &Server{http: s}
-	next := s.Handler
+	next, observe := s.Handler, s.ConnState
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if d.draining.Load() && r.Header.Get("Upgrade") == "" {
 			w.Header().Set("Connection", "close") // in HTTP/2, this sends GOAWAY
@@ -57,6 +57,9 @@ func New(s *http.Server) *Server {
 		next.ServeHTTP(w, r)
 	})
 	s.ConnState = func(c net.Conn, state http.ConnState) {
+		if observe != nil {
+			observe(c, state)
+		}
 		switch state {
 		case http.StateNew:
 			d.silent.Store(c, nil)

@@ -37,6 +37,7 @@ func (t programs) check() {
 			t.checkPart(p, all)
 		}
 	}
+	request(t).reportedFailures()
 }
 
 // checkPart checks those of all backends whose port a Service has chosen. The Service is nil if the client has.

@@ -1,0 +1,37 @@
+package trace
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/route/ingress"
+)
+
+// recentFailure is a little longer than client-go holds back an Event that keeps coming.
+const recentFailure = 6 * time.Minute
+
+// reportedFailures doubts a delivery if a proxy has lately got no response from one of its backends.
+func (t request) reportedFailures() {
+	r, source, backends := t.r, model.ObjectRef{}, t.r.Backends
+	if r.HTTP != nil {
+		source, backends = ingress.Ref(r.HTTP.Ingress), r.HTTP.Backends
+	}
+	if r.Gateway != nil {
+		source = r.Gateway.Source
+	}
+	if source.Name == "" || r.Verdict != explain.Delivered || t.location != "" {
+		return
+	}
+	for _, f := range t.Workloads.Failures(source) {
+		same := func(c explain.Choice) bool { return c.Addr == f.Backend }
+		if age := t.Now.Sub(f.At); age < recentFailure &&
+			(!f.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, same)) {
+			r.Suspect(fmt.Sprintf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text),
+				"correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails")
+			return
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package filter
+
+import (
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	tokens "golang.org/x/time/rate"
+
+	"minato/internal/model"
+	"minato/internal/proxy/upstream"
+)
+
+// reportFailure tells the operator why a server has given no response. The client learns only the status.
+func (x *exchange) reportFailure(server string, err error) {
+	cause, detail := upstream.CauseOf(err)
+	f := model.Failure{Route: x.rule.Source, At: time.Now()}
+	if x.ctx.Err() != nil || !x.chain.failures.due(failure{f.Route, server, cause}, f.At) {
+		return
+	}
+	if f.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail); x.call.Endpoint != nil {
+		f.Backend = x.call.Endpoint.Addr
+	}
+	x.chain.Log.Warn("ingress: a request has failed", "route", f.Route.String(), "server", server, "cause", cause,
+		"error", fmt.Sprintf("%.500s", err))
+	x.chain.Failed(f)
+}
+
+// failure is equal for the failures that are reported only once in a reportInterval.
+type failure struct {
+	source        model.ObjectRef
+	server, cause string
+}
+
+const reportInterval = time.Minute
+
+// failures limits the reports, because any client can cause them.
+type failures struct {
+	mu       sync.Mutex
+	reported map[failure]time.Time
+	limiter  *tokens.Limiter // of all reports, and so of the size of reported
+}
+
+func newFailures() *failures {
+	return &failures{reported: map[failure]time.Time{}, limiter: tokens.NewLimiter(1, 20)}
+}
+
+func (all *failures) due(f failure, now time.Time) bool {
+	old := func(_ failure, at time.Time) bool { return now.Sub(at) >= reportInterval }
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if !old(f, all.reported[f]) || !all.limiter.AllowN(now, 1) {
+		return false
+	}
+	maps.DeleteFunc(all.reported, old)
+	all.reported[f] = now
+	return true
+}

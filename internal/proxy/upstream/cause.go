@@ -1,0 +1,50 @@
+package upstream
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"syscall"
+)
+
+// handshakeError says that a backend was reached, but not with TLS.
+type handshakeError struct{ error }
+
+func (e handshakeError) Unwrap() error { return e.error }
+
+// StatusError says that a response has a status with which the proxy cannot go on.
+type StatusError int
+
+func (e StatusError) Error() string { return fmt.Sprintf("the response has status %d", int(e)) }
+
+// CauseOf says why an attempt has failed, in one of a few sentences. detail continues that sentence, and may be empty.
+// It never quotes a response, because the owner of a route may read it, and a name can lead to any server.
+func CauseOf(err error) (cause, detail string) {
+	if unreached(err) {
+		detail = fmt.Sprintf(" (%.300s)", err)
+	}
+	_, plain := errors.AsType[tls.RecordHeaderError](err)
+	_, handshake := errors.AsType[handshakeError](err)
+	status, answered := errors.AsType[StatusError](err)
+	switch {
+	case answered:
+		return "the response has an unexpected status", fmt.Sprintf(" (%d)", int(status))
+	case errors.Is(err, ErrNoBackend):
+		return ErrNoBackend.Error(), ""
+	case plain:
+		return "the backend does not speak TLS", detail
+	case handshake:
+		return "the TLS handshake with the backend has failed", detail
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "the port of the backend is closed", detail
+	case unreached(err):
+		return "the backend cannot be reached", detail
+	case TimedOut(err):
+		return "the backend did not answer in time", ""
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET),
+		errors.Is(err, syscall.EPIPE):
+		return "the backend has closed the connection without a response", ""
+	}
+	return "the backend gave no valid response", ""
+}

@@ -1,0 +1,55 @@
+package kube
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+
+	"minato/internal/model"
+)
+
+// Warnings returns the newest warning of each reason among the Events about an object, with its author.
+func (p *Pods) Warnings(kind string, name model.ObjectName) (texts []string) {
+	seen := map[string]bool{}
+	for _, e := range p.warningsAbout(kind, name) {
+		if !seen[e.Reason] {
+			seen[e.Reason] = true
+			author := cmp.Or(e.Source.Component, e.ReportingController, "a controller")
+			texts = append(texts, firstLine(author+" has reported "+e.Reason+": "+strings.TrimSpace(e.Message)))
+		}
+	}
+	return texts
+}
+
+// Failures returns what minato's proxies have reported about the backends of a route, the newest first.
+func (p *Pods) Failures(route model.ObjectRef) (all []model.Failure) {
+	for _, e := range p.warningsAbout(route.Kind, route.ObjectName) {
+		if e.Reason == model.FailureReason {
+			backend, _ := netip.ParseAddrPort(e.Annotations[model.FailureAnnotation]) // it may have none
+			all = append(all,
+				model.Failure{Route: route, Backend: backend, Text: firstLine(e.Message), At: e.LastTimestamp.Time})
+		}
+	}
+	return all
+}
+
+// warningsAbout lists Events, the newest first. An account without the permission for them finds none.
+func (p *Pods) warningsAbout(kind string, name model.ObjectName) []corev1.Event {
+	if p.Client == nil {
+		return nil
+	}
+	list, err := p.Client.CoreV1().Events(name.Namespace).List(p.Ctx, metav1.ListOptions{FieldSelector: fields.Set{
+		"involvedObject.kind": kind, "involvedObject.name": name.Name, "type": corev1.EventTypeWarning}.String()})
+	if p.failed(err, "events", name.Namespace) {
+		return nil
+	}
+	slices.SortStableFunc(list.Items, func(a, b corev1.Event) int { return b.LastTimestamp.Compare(a.LastTimestamp.Time) })
+	return slices.DeleteFunc(list.Items, func(e corev1.Event) bool {
+		return e.InvolvedObject.Kind != kind || e.InvolvedObject.Name != name.Name || e.Type != corev1.EventTypeWarning
+	})
+}

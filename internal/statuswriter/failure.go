@@ -1,0 +1,24 @@
+package statuswriter
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/model"
+	"minato/internal/statuswriter/events"
+)
+
+// RecordFailure records an Event about the route of a failed request. It does not block. The proxy limits the rate.
+func (a API) RecordFailure(f model.Failure) {
+	s := a.Source.Current()
+	about := model.ConfigObject{Kind: f.Route.Kind, Name: f.Route.ObjectName}
+	if r := s.GatewayAPI.Route(f.Route); r != nil {
+		about.APIVersion, about.UID = model.GatewayGroup+"/v1", r.UID
+	} else if i := s.Ingress(about.Name); i != nil && about.Kind == "Ingress" {
+		about.APIVersion, about.UID = "networking.k8s.io/v1", i.UID
+	} else {
+		return
+	}
+	backend, _ := f.Backend.MarshalText() // it never fails
+	a.Events.AnnotatedEventf(events.Reference(about), map[string]string{model.FailureAnnotation: string(backend)},
+		corev1.EventTypeWarning, model.FailureReason, "%s", f.Text)
+}
