@@ -158,7 +158,7 @@ images: ## make the test images from Debian packages
 	go run ./test/images
 
 ##@ Test on other systems and releases
-.PHONY: test-cluster test-vm test-packages test-installs test-upgrade cross
+.PHONY: test-cluster test-vm test-packages test-apps test-installs test-upgrade cross
 
 test-cluster: build ## test minato on clusters of kubeadm (needs micromamba); RUN=regex chooses tests; HOLD=1 keeps each cluster until Ctrl+C; RELEASE=bin/release
 	@scripts/setup cluster
@@ -174,6 +174,10 @@ test-vm: $(if $(RELEASE),,release) ## as root: use a release on Debian 12 and 13
 test-packages: $(if $(RELEASE),,build client) ## as root: install from the .deb, a clone and krew in namespaces, and run the README; RELEASE=bin/release
 	@scripts/test-setup
 	@scripts/test-packages $(RELEASE)
+
+test-apps: build ## as root: use git, rclone, skopeo, psql and other programs of Debian 13 through Ingresses and a Gateway; RUN=regex
+	@scripts/setup image
+	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout 30m -run '$(or $(RUN),.)' ./test/apps
 
 test-installs: build ## build MetalLB and other systems from source, install them on `minato up` and use them (20 minutes)
 	cd test/installs && GOTOOLCHAIN=auto GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
@@ -206,9 +210,9 @@ oracle: ## kube-proxy's own tests against minato's plan, rules and packets, and 
 oracle-dns: ## compare DNS with CoreDNS 1.15.0, answer by answer (a module of its own; builds CoreDNS)
 	cd test/oracle/dns && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v -timeout 20m ./...
 
-oracle-ingress: ## as root: compare Ingresses of a class that was taken over with Debian's nginx, request by request; RUN=regex
-	@scripts/setup ci
-	go test -count=1 -run '$(or $(RUN),.)' ./test/nginxoracle
+oracle-ingress: ## as root: compare a class that was taken over with recordings of ingress-nginx; RUN=regex, FLAGS='-original ADDRESS ...'
+	@scripts/setup test
+	go test -count=1 -timeout 30m -run '$(or $(RUN),.)' ./test/nginxoracle -args $(FLAGS)
 
 oracle-http2: ## run h2spec, the conformance tests for HTTP/2, against the Ingress proxy (a module of its own)
 	cd test/oracle/h2spec && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v ./...

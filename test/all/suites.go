@@ -54,6 +54,7 @@ func suites(top string) ([]suite, error) {
 		{"the package, a clone and krew", released(targets("test-packages"))},
 		{"Debian systems, Docker and Podman in QEMU",
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
+		{"real applications behind Ingresses and a Gateway", targets("test-apps")},
 		{"other projects' charts", targets("test-installs")},
 		{"random changes, kills and power cuts", append(targets("stress"), tests("stress-instance", stresses)...)},
 		{"the race detector for the cluster", targets("test-race")},
