@@ -110,25 +110,9 @@ func (p Protection) Wanted() bool { return len(p.Annotations)+len(p.Controller) 
 
 // Older reports whether i takes precedence over o when both claim the same host and path. Creation times have a
 // resolution of one second, so Ingresses from one file often have the same time. Among these, an Ingress that asks for
-// protection comes first, then the name decides: as in ingress-nginx where that can cost no protection.
+// protection comes first, then the name decides.
 func (i *Ingress) Older(o *Ingress) bool {
-	open := func(i *Ingress) bool {
-		return i.Adopted && !i.Restricts() && i.Server.Snippet == nil && i.Policy.Answer == nil
-	}
-	names := i.Name.Compare(o.Name)
-	if open(i) {
-		names = i.CompareAsNginx(o)
-	}
-	return cmp.Or(i.Created.Compare(o.Created), CompareBool(o.Restricts(), i.Restricts()),
-		strings.Compare(i.Name.Namespace, o.Name.Namespace), CompareBool(open(i), open(o)), names) < 0
-}
-
-// CompareAsNginx orders Ingresses as ingress-nginx does: by age, and then the last name of the alphabet first.
-func (i *Ingress) CompareAsNginx(o *Ingress) int {
-	if age := i.Created.Compare(o.Created); age != 0 {
-		return age
-	}
-	return strings.Compare(o.Name.String(), i.Name.String())
+	return cmp.Or(i.Created.Compare(o.Created), CompareBool(o.Restricts(), i.Restricts()), i.Name.Compare(o.Name)) < 0
 }
 
 // Restricts reports whether the Ingress asks to keep some requests out, with or without success.

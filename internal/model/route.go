@@ -60,6 +60,7 @@ type Answer struct {
 	Body     Text
 	// TrimSlash drops a slash at the end of the address that Location gives.
 	TrimSlash bool
+	Late      bool // it is error 404, and comes after the redirect to HTTPS and access control
 }
 
 // CORS says which pages of other origins may read the answers.

@@ -67,6 +67,12 @@ type ClientAuth struct {
 // Asks reports whether clients are asked for a certificate. a may be nil.
 func (a *ClientAuth) Asks() bool { return a != nil && a.Mode != ClientIgnored }
 
+// Includes reports whether a surely keeps out all the clients that o does.
+func (a ClientAuth) Includes(o ClientAuth) bool {
+	return a.Secret == o.Secret && (a.Mode == ClientRequired || a.Mode == o.Mode) && a.Depth <= o.Depth &&
+		(o.Subject == nil || a.Subject != nil && a.Subject.String() == o.Subject.String())
+}
+
 // Equal reports whether two settings have the same effect.
 func (a ClientAuth) Equal(o ClientAuth) bool {
 	if a.Subject != nil && o.Subject != nil && a.Subject.String() == o.Subject.String() {

@@ -7,7 +7,7 @@ import (
 )
 
 func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
-	const allow, auth = "allow-snippet-annotations", "http://sso.auth.svc/check"
+	const allow, auth = "allow-snippet-annotations", "http://sso.auth.svc.cluster.local/check"
 	skips := keys{nginx + "auth-url": auth, nginx + "auth-snippet": "if ($http_x_internal) { return 200; }"}
 	passes := keys{nginx + "server-snippet": "location /in/ { proxy_pass http://secret.other.svc/; }"}
 	for _, c := range []struct {

@@ -17,6 +17,7 @@ import (
 func TestAgentsAndPodsRouteAsIngressNginxAndReportFailures(t *testing.T) {
 	t.Parallel()
 	w := newIngressWorld(t)
+	w.useSource("100.64.0.5")
 	root, open := w.ingress("root", "", newHost), w.ingress("open", "", newHost)
 	root.Annotations = map[string]string{"nginx.ingress.kubernetes.io/allowlist-source-range": "192.0.2.0/24"}
 	paths := root.Spec.Rules[0].HTTP

@@ -19,6 +19,10 @@ func TestVariablesThatDecideAboutAccess(t *testing.T) {
 		"an argument without a value": snippets("", argument, ask("/?debug&debug=1", "403"), ask("/?debug", "/?debug")),
 		"a cookie": snippets("", "if ($cookie_debug) { return 403; }", ask("/", "403", "Cookie: a=1; DEBUG=1"),
 			ask("/", "403", `Cookie: debug={"a":1}`), ask("/", "403", "Cookie: debug = 1"), ask("/", "/", "Cookie: adebug=1")),
+		"odd paths": snippets("", `if ($request_uri ~ ^/admin/) { return 403; } if ($arg_to) { return 302 /to$uri; }
+			rewrite ^/short(.*) /$1 break;`, ask("/a%5Cb?c", "/a%5Cb?c"), ask("/admin%5Cx", "400").unlikeNginx(oddPath),
+			ask("/ad%09min/x", "400").unlikeNginx(oddPath), ask("/short..%5Cx", "400").unlikeNginx(oddPath),
+			redirected("http://app.test/a%0D%0AX:1?to=1", "http://app.test/to/a%0D%0AX:1").unlikeNginx(oddPath)),
 		"underscores are ignored": snippets("", debug, ask("/", "/", "X_Debug: 1")),
 		"underscores are allowed": {keys: allowed, annotations: map[string]string{"configuration-snippet": debug},
 			requests: []request{ask("/", "403", "X_Debug: 1")}},

@@ -123,8 +123,8 @@ func (c installation) judge(t *testing.T, objects cluster, observed []outcome) (
 			if cause == "" {
 				cause = c.differsAt.allow(r.host(), seenInCase)
 			}
-			if cause == "" && c.mayProtect && minato.protectsMore(r) {
-				cause = beginnings
+			if cause == "" && c.mayProtect {
+				cause = minato.protectsMore(r, got)
 			}
 			if causes[cause] = true; cause == "" {
 				report(fmt.Sprintf("%s: nginx has %s, minato has %s", field, want.show(field), got.show(field)))

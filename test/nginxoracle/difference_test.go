@@ -46,6 +46,9 @@ const (
 	defaultCertificate difference = "the self-signed certificate"
 	failsThere         difference = "settings that fail in ingress-nginx"
 	malformedLines     difference = "malformed lines of a response"
+	aliases            difference = "aliases"
+	rulePaths          difference = "unusual paths of rules"
+	statusPaths        difference = "`/nginx_status` and `/healthz`"
 	refusedValue       difference = "values that validation refuses"
 )
 
@@ -78,16 +81,23 @@ func (s *side) reportsDifference(host string) bool {
 	return false
 }
 
-// protectsMore reports whether minato's own classes would give a request to another rule, which protects it.
-func (s *side) protectsMore(r request) bool {
+// protectsMore returns the difference by which another reading gives a request to another rule; empty if none does.
+func (s *side) protectsMore(r request, got outcome) difference {
 	_, name, target := r.parts()
 	written, _, _ := strings.Cut(target, "?")
-	path, h := must(table.ParsePath(written)).Match, s.proxy.Plan().Port(route.IngressPort(false)).Host(name)
-	if h.OwnReading == nil {
-		return false
+	path, h := must(table.ParsePath(written)), s.proxy.Plan().Port(route.IngressPort(false)).Host(name)
+	rule := h.Rules.First(path.Match, table.PlainRequest)
+	if path.Odd && got["status"] == "400" &&
+		slices.ContainsFunc(path.Others, func(p string) bool { return h.Rules.First(p, table.PlainRequest) != rule }) {
+		return oddPath
 	}
-	own := h.OwnReading.Rules.First(path, table.PlainRequest)
-	return own != nil && own.Restricts() && !own.SamePlace(h.Rules.First(path, table.PlainRequest))
+	if h.OwnReading != nil {
+		own := h.OwnReading.Rules.First(path.Match, table.PlainRequest)
+		if own != nil && (own.Restricts() || own.Policy.Snippet.Refuses()) && !own.SamePlace(rule) {
+			return beginnings
+		}
+	}
+	return ""
 }
 
 // everywhere returns the difference that explains a field in any case; empty if none does.

@@ -248,9 +248,10 @@ func TestSnippetsSeeTheCertificateOfTheClient(t *testing.T) {
 }
 
 func TestSnippetsOfTheConfigMapProtectTheDefaultBackend(t *testing.T) {
-	const text = "location /metrics { return 403; }"
+	const text = "location /metrics { return 403; } location ~ php$ { deny all; }"
 	compare(t, installation{keys: map[string]string{"server-snippet": text}, services: []string{"pages"},
 		flags: []string{"--default-backend-service=default/pages"},
 		requests: []request{{url: "http://other.test/metrics", expect: outcome{"status": "403"}},
+			get("http://other.test/x.php%0A").expecting("status", "400").unlikeNginx(oddPath),
 			{url: "http://other.test/", expect: outcome{"status": "200"}}}})
 }

@@ -154,7 +154,7 @@ func TestValuesOfAnnotations(t *testing.T) {
 			cors-allow-origin: https://b.test/ | $http_origin | https://b.test, *
 			cors-allow-origin: https://b.test,\nhttps://c.test (refused)
 			cors-allow-headers: X-A, X-B | * (refused) | X-A;X-B | X-A,\nX-B
-			cors-allow-methods: GET,POST | * (refused)
+			cors-allow-methods: GET,POST | GET,,PUT (refused) | * (refused)
 			cors-expose-headers: X-A, * | X-A;
 			cors-allow-credentials: false | no
 			cors-max-age: 60 | 0 | -1 (unsupported) | 1h`},

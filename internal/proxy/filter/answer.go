@@ -30,7 +30,7 @@ func giveAnswer(x *exchange) bool {
 	switch {
 	case x.policy.Redirect != nil:
 		return checkAccess(x) || x.redirectAs(x.policy.Redirect)
-	case a == nil:
+	case a == nil || a.Late:
 		return false
 	case a.Status == closeSilently:
 		return x.drop(a.Status)

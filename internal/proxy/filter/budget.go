@@ -37,12 +37,14 @@ func claimRoom(x *exchange) bool {
 	}
 	var ok bool
 	x.claim, ok = x.chain.Budget.Take(x.holder(), more)
-	if length := x.in.Body.Length; ok && x.in.Conn.HTTP2 && (length == message.Unknown || length > smallBody) {
+	if n := x.in.Body.Length; ok && x.in.Conn.HTTP2 && n != 0 && (n == message.Unknown || n > smallBody || x.overQUIC()) {
 		x.inWindow = x.chain.windows.count(x, 1)
 		ok = x.inWindow
 	}
 	return !ok && x.overloaded()
 }
+
+func (x *exchange) overQUIC() bool { return x.in.Protocol == "HTTP/3.0" }
 
 // holder says whom the request is for.
 func (x *exchange) holder() connlimit.Holder {
@@ -81,7 +83,7 @@ type window struct {
 // count adds or subtracts an upload. It returns false if there is no room for it.
 func (all *windows) count(x *exchange, sign int64) bool {
 	limit := x.chain.Budget.HTTP2Window()
-	if x.in.Protocol == "HTTP/3.0" {
+	if x.overQUIC() {
 		limit = x.chain.Budget.HTTP3Window()
 	}
 	ahead := limit.Stream
@@ -92,7 +94,7 @@ func (all *windows) count(x *exchange, sign int64) bool {
 	defer all.mu.Unlock()
 	w := all.byConn[x.in.Conn]
 	w.ahead += sign * ahead
-	switch needed := int(min((w.ahead+limit.Stream-1)/limit.Stream, limit.Streams)); {
+	switch needed := int(min((w.ahead-smallBody+limit.Stream-1)/limit.Stream, limit.Streams)); {
 	case needed > len(w.claims):
 		claim, ok := x.chain.Budget.TakeMemory(x.holder(), limit.Memory)
 		if !ok {

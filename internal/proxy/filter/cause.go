@@ -16,7 +16,7 @@ import (
 func (x *exchange) reportFailure(server string, err error) {
 	cause, detail := upstream.CauseOf(err)
 	f := model.Failure{Route: x.rule.Source, At: time.Now()}
-	if x.ctx.Err() != nil || !x.chain.failures.due(failure{f.Route, server, cause}, f.At) {
+	if x.ctx.Err() != nil || !x.chain.failures.due(failure{f.Route, x.pool, server, cause}, f.At) {
 		return
 	}
 	if f.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail); x.call.Endpoint != nil {
@@ -30,6 +30,7 @@ func (x *exchange) reportFailure(server string, err error) {
 // failure is equal for the failures that are reported only once in a reportInterval.
 type failure struct {
 	source        model.ObjectRef
+	pool          *upstream.Pool // a new one has other settings, which may fail in another way
 	server, cause string
 }
 

@@ -10,6 +10,9 @@ import (
 
 // choosePool chooses among the pools of the rule, and says which of its backends the request prefers.
 func choosePool(x *exchange) bool {
+	if a := x.policy.Answer; a != nil { // see model.Answer.Late
+		return x.refuse(a.Status, noRule)
+	}
 	x.call.Tries, x.call.Retry, x.call.AttemptTimeout = x.policy.Tries, x.policy.Retry, x.policy.AttemptTimeout
 	if x.policy.Timeout > 0 {
 		x.call.Deadline = x.start.Add(x.policy.Timeout)

@@ -69,8 +69,8 @@ func mayFrame(line string) bool {
 		}
 		return r
 	}, strings.ToUpper(name))
-	return line[0] <= ' ' || !isText(line) || strings.Contains(letters, "CONTENTLENGTH") ||
-		strings.Contains(letters, "TRANSFERENCODING")
+	return line[0] <= ' ' || !isText(line) || strings.HasPrefix(letters, "CONTENTLENGTH") ||
+		strings.HasPrefix(letters, "TRANSFERENCODING")
 }
 
 // framing returns what the header of a response says about its body. ok is false if that is ambiguous.

@@ -43,6 +43,7 @@ var responseCases = []struct{ name, answer, outcome string }{
 	{"a line without a colon", okLine + "A: 1\r\nCamera ready\r\nB: 2\r\n" + noBody, "closed"},
 	{"a bracket in a name", okLine + "A[0]: 1\r\n: 2\r\n" + noBody, "closed"},
 	{"a malformed line in an interim response", "HTTP/1.1 100 Continue\r\nA\r\n\r\n" + hello, "closed"},
+	{"a name that ends like a length", okLine + "X Old Content Length: 5\r\n" + noBody, "closed"},
 	{"a length without a colon", okLine + "Content-Length 1\r\n\r\nx", "refused"},
 	{"an encoding in brackets", okLine + "[transfer_encoding]: chunked\r\n" + noBody, "refused"},
 	{"a length behind a carriage return", okLine + "A[: 1\rContent-Length: 1\r\n" + noBody, "refused"},

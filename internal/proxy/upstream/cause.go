@@ -13,6 +13,8 @@ type handshakeError struct{ error }
 
 func (e handshakeError) Unwrap() error { return e.error }
 
+var errNoPostgres = errors.New("a client has asked for TLS as one of PostgreSQL, and the backend has not agreed")
+
 // StatusError says that a response has a status with which the proxy cannot go on.
 type StatusError int
 
@@ -32,6 +34,8 @@ func CauseOf(err error) (cause, detail string) {
 		return "the response has an unexpected status", fmt.Sprintf(" (%d)", int(status))
 	case errors.Is(err, ErrNoBackend):
 		return ErrNoBackend.Error(), ""
+	case errors.Is(err, errNoPostgres):
+		return errNoPostgres.Error(), ""
 	case plain:
 		return "the backend does not speak TLS", detail
 	case handshake:

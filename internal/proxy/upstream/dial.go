@@ -112,7 +112,10 @@ func (d *Dialer) dialStream(ctx context.Context, addr netip.AddrPort, u model.Up
 		top, err = wire.NewBackend(c, how.Silence, how.Silence)
 	}
 	if err == nil && how.Postgres && (!how.Plain || u.Protocol.TLS()) {
-		err = d.askPostgres(ctx, top, u)
+		if err := d.askPostgres(ctx, top, u); err != nil { // no DialError: any client can cause it at a healthy backend
+			c.Close()
+			return nil, fmt.Errorf("%w: %w", errNoPostgres, err)
+		}
 	}
 	if err == nil && how.Plain && u.Protocol.TLS() {
 		top, err = d.handshake(ctx, top, u, tlsConfig(u))
@@ -139,10 +142,7 @@ func (d *Dialer) askPostgres(ctx context.Context, c net.Conn, u model.Upstream) 
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	if err := postgres.Ask(c); err != nil {
-		return handshakeError{cmp.Or(ctx.Err(), err)}
-	}
-	return nil
+	return postgres.Ask(c)
 }
 
 func (d *Dialer) connect(ctx context.Context, owner connlimit.Idler, addr netip.AddrPort,

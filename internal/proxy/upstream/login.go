@@ -92,7 +92,7 @@ func (all *logins) begin(c Client, p *Pool, shared *Endpoint) *Endpoint {
 	at := slices.IndexFunc(have, func(l login) bool { return l.loginKey == key })
 	if at < 0 || have[at].shared != shared {
 		if old := max(at, 0); at >= 0 || len(have) == maxLogins {
-			have[old].private.retire()
+			go have[old].private.retire() // closing TLS may block
 			have = slices.Delete(have, old, old+1)
 		}
 		if all.byConn == nil {

@@ -104,7 +104,7 @@ func (p *Pool) Ready() bool {
 func (p *Pool) Has(id string) bool { return p != nil && named(*p.endpoints.Load(), id) != nil }
 
 // update takes over what is planned; nil is the pool's end. A backend that is gone gets nothing new: its requests
-// under way go on, and its connections are closed with the last one.
+// under way go on, and its connections are closed with the last one. Those of logins end when they have been idle.
 func (p *Pool) update(planned *route.Pool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -2,33 +2,25 @@ package ingress
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"minato/internal/model"
 	"minato/internal/route/table"
 )
 
-// founderOf returns the Ingress from which ingress-nginx makes the paths without a rule; nil if there are no rules.
-func founderOf(rules []claimedRule) *model.Ingress {
-	if len(rules) == 0 {
-		return nil
-	}
-	return slices.MinFunc(rules, func(a, b claimedRule) int { return a.ingress.CompareAsNginx(b.ingress) }).ingress
-}
-
 // addDefault adds the default backend of an Ingress: for the hosts in its rules, or else for every host.
-func (h *host) addDefault(i, founder *model.Ingress) {
+func (h *host) addDefault(i *model.Ingress, rules []claimedRule) {
 	switch {
-	case i.Default == nil || !hasRules(i, h.key):
+	case i.Default == nil || !hasRules(i, h.key) || h.yieldsToCatchAll(i):
 		return
-	case !i.Adopted || len(i.Rules) == 0:
+	case len(i.Rules) == 0 && i.Policy.Answer != nil:
+		h.unlike(i, "ignores the redirect of an Ingress without rules")
+	case len(i.Rules) == 0:
 	case h.key == "":
-		h.note(i.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its default backend also answers for its "+
-			"rules without a host"))
-	case i != founder && founder.Adopted && (founder.Default == nil || !i.Restricts()):
+		h.unlike(i, "ignores a default backend beside rules without a host")
+	case h.locations != nil && i != rules[0].ingress && h.asNginx(i):
 		h.note(i.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, because "+
-			"Ingress %s is older; move it there, or add a rule for path /", h.title(), founder.Name))
+			"Ingress %s is older; move it there, or add a rule for path /", h.title(), rules[0].ingress.Name))
 		return
 	}
 	r := newRule(i, *i.Default, h.name)
@@ -47,7 +39,7 @@ func (h *host) setDefault(r *rule) {
 
 // addClassDefault gives the paths without a rule to the default backend of the class. As in ingress-nginx, they have
 // the annotations of the host's oldest Ingress.
-func (h *host) addClassDefault(rules []claimedRule, founder *model.Ingress) {
+func (h *host) addClassDefault(rules []claimedRule) {
 	if len(rules) == 0 || h.byDefault != nil || rules[0].To != "" {
 		return
 	}
@@ -56,8 +48,8 @@ func (h *host) addClassDefault(rules []claimedRule, founder *model.Ingress) {
 		return
 	}
 	if i.Controller.Flags.DefaultBackend.Name == "" {
-		if h.name != "" && founder.Controller != nil { // rules without a host may be those of any class
-			h.unmatched = notFoundRule(founder, h.name)
+		if h.name != "" { // rules without a host may be those of any class
+			h.unmatched = notFoundRule(i, h.name)
 		}
 		return
 	}
@@ -66,12 +58,12 @@ func (h *host) addClassDefault(rules []claimedRule, founder *model.Ingress) {
 	h.byDefault.Backends[0].Pool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}
 }
 
-// notFoundRule ends with error 404, after the redirect to HTTPS and the access control of an Ingress.
+// notFoundRule ends with error 404, after the redirect to HTTPS, the limits and the access control of an Ingress.
 func notFoundRule(i *model.Ingress, host string) *rule {
 	r, p := newRule(i, model.IngressBackend{}, host), &i.Policy
 	r.Default, r.Backends, r.ErrorPool = true, []table.Backend{{Weight: 1}}, table.PoolName{}
 	r.Policy = &model.RoutePolicy{HTTPS: p.HTTPS, Proxying: p.Proxying, CORS: p.CORS, Unlogged: p.Unlogged,
-		ResponseHeaders: p.ResponseHeaders, Snippet: p.Snippet}
+		ResponseHeaders: p.ResponseHeaders, Snippet: p.Snippet, Limits: p.Limits}
 	if !r.Closed() {
 		r.Policy.Access = p.Access
 	}

@@ -23,7 +23,9 @@ type host struct {
 
 	ownReading bool                        // paths are read as in minato's own classes
 	locations  map[location]*model.Ingress // nil unless all Ingresses were taken over
+	catchAll   *model.Ingress              // see catchAllOf
 	// Of a part:
+	isPart     bool
 	classRegex bool           // its class reads all paths as regular expressions
 	handshake  *model.HostTLS // that an older namespace has decided about; nil if there is none
 }
@@ -82,22 +84,26 @@ func (h *host) finish() *table.Host {
 // addRules adds the rules and the certificate of a host that is no alias.
 func (h *host) addRules(claims []*model.Ingress) {
 	rules := h.claimedRules(claims)
-	founder := founderOf(rules)
-	regex := h.usesRegex(rules, founder)
+	h.catchAll = catchAllOf(claims)
+	regex := h.classRegex || slices.ContainsFunc(rules, claimedRule.regex)
+	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r claimedRule) bool { return !r.ingress.Adopted }) {
+		regex = h.arrangeAsNginx(rules, regex)
+	}
 	for _, r := range rules {
 		h.ruled = true
 		h.addPaths(r, regex)
 	}
 	h.warnOfHidden()
+	h.reportAliases(rules)
 	for _, i := range claims {
-		h.addDefault(i, founder)
+		h.addDefault(i, rules)
 	}
 	h.addPassthrough(claims)
 	for _, i := range claims {
 		h.addTLS(i)
 	}
 	h.addRoot(rules)
-	h.addClassDefault(rules, founder)
+	h.addClassDefault(rules)
 	h.addAppRoot(rules)
 	if !regex {
 		h.addSlashes(rules)
@@ -114,7 +120,7 @@ type claimedRule struct {
 // regex reports whether ingress-nginx reads the paths of the host as regular expressions because of this rule.
 func (r claimedRule) regex() bool {
 	return r.ingress.Regex || slices.ContainsFunc(r.Paths, func(p model.IngressPath) bool {
-		return rewrites(r.ingress.Policy.Rewrite, p.Path)
+		return asksForRegex(r.ingress, p.Path)
 	})
 }
 
@@ -153,7 +159,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 		r := newRule(i, p.Backend, h.name)
 		p.Type = h.typeOf(i, p, regex)
 		problem := r.setPath(p, regex)
-		if regex && !h.fitExpression(r, p) {
+		if regex && !h.fitExpression(r, p) || isRoot(p) && h.yieldsToCatchAll(i) {
 			continue
 		}
 		if regex && r.Regexp == nil {
@@ -165,6 +171,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 			continue
 		}
 		r.exempt()
+		h.reportPath(r)
 		h.claim(r)
 	}
 }
@@ -178,9 +185,9 @@ func (h *host) claim(r *rule) {
 			"other", r.Type,
 			r.Written, h.title()))
 	default:
-		h.note(r.of.Name, model.PathTaken.Findingf("%s path %q of %s already belongs to the older %s; choose another "+
+		h.note(r.of.Name, model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another "+
 			"host or path", r.Type, r.Written, h.title(), have.Source).
-			CausedBy(have.Source.Kind, have.Source.ObjectName).SharedIf(have.of.CompareAsNginx(r.of) < 0))
+			CausedBy(have.Source.Kind, have.Source.ObjectName))
 	}
 }
 
@@ -204,7 +211,8 @@ func (h *host) addRoot(rules []claimedRule) {
 		}
 		r.Backends, r.ErrorPool = nil, table.PoolName{}
 		r.changePolicy(func(p *model.RoutePolicy) {
-			if p.Answer = (&model.Answer{Status: 404}); len(p.Snippet.Passes) == 0 { // their servers need its protection
+			p.Answer = &model.Answer{Status: 404, Late: r.of.Adopted}
+			if !p.Answer.Late && len(p.Snippet.Passes) == 0 { // their servers need its protection
 				p.Access = nil
 			}
 		})

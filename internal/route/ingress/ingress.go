@@ -13,6 +13,7 @@
 //	host.go         compiles one host from its Ingresses
 //	rule.go         compiles one path
 //	reading.go      the paths that ingress-nginx reads otherwise
+//	unlike.go       names the differences that remain
 //	order.go        the order in which rules are tried
 //	server.go       the annotations that count for all Ingresses of a host
 //	fallback.go     the paths without a rule

@@ -40,7 +40,7 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 	}
 	var parts []*host
 	for _, group := range groups {
-		h := &host{report: whole.report, ownReading: ownReading}
+		h := &host{report: whole.report, ownReading: ownReading, isPart: true}
 		h.classRegex = slices.ContainsFunc(group, func(i *model.Ingress) bool { return regex[i.Class] })
 		if len(parts) > 0 {
 			h.handshake = cmp.Or(parts[0].security, new(model.HostTLS))
@@ -54,6 +54,7 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 	}
 	whole.rankParts(parts, all)
 	whole.warnOfUnshared(all)
+	whole.reportCatchAll(all)
 	out := &table.Host{Owner: parts[0].namespace, Security: parts[0].security}
 	var rules []*table.Rule
 	for _, h := range parts {

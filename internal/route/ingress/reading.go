@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"cmp"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -34,36 +35,69 @@ type location struct {
 	exact bool
 }
 
-// locationsOf returns the Ingress that has each location. founder has "/", unless a rule takes it.
-func locationsOf(rules []claimedRule, founder *model.Ingress) map[location]*model.Ingress {
-	all := map[location]*model.Ingress{{path: "/"}: founder}
+func locationOf(p model.IngressPath) location { return location{p.Path, p.Type == model.PathExact} }
+
+// keeps reports whether ingress-nginx gives a location to no other Ingress.
+func (h *host) keeps(i *model.Ingress, l location) bool { return cmp.Or(h.locations[l], i) == i }
+
+// arrangeAsNginx sorts the rules of a host whose Ingresses were all taken over, and finds their locations. It returns
+// whether the paths are regular expressions, for which only the Ingresses with a location count.
+func (h *host) arrangeAsNginx(rules []claimedRule, ownRegex bool) (regex bool) {
+	byAge := func(a, b claimedRule) int { return byNginxAge(a.ingress, b.ingress) }
+	if !slices.IsSortedFunc(rules, byAge) && h.asNginx(rules[0].ingress) {
+		slices.SortStableFunc(rules, byAge)
+	}
+	h.locations = map[location]*model.Ingress{}
+	if h.key != "" {
+		h.locations[location{path: "/"}] = rules[0].ingress // unless a rule takes it
+	}
 	for _, r := range slices.Backward(rules) {
 		for _, p := range r.Paths {
-			all[location{p.Path, p.Type == model.PathExact}] = r.ingress
+			h.locations[locationOf(p)] = r.ingress
 		}
 	}
-	return all
+	for l, i := range h.locations {
+		regex = regex || asksForRegex(i, l.path) && (h.catchAll == nil || l != location{path: "/"})
+	}
+	if regex != ownRegex && !h.isPart && h.asNginx(rules[0].ingress) {
+		return regex
+	}
+	return ownRegex
 }
 
-// usesRegex decides whether all paths of the host are regular expressions. In ingress-nginx, only the Ingresses that
-// have a location count.
-func (h *host) usesRegex(rules []claimedRule, founder *model.Ingress) bool {
-	own, theirs := h.classRegex || slices.ContainsFunc(rules, claimedRule.regex), false
-	if founder == nil || slices.ContainsFunc(rules, func(r claimedRule) bool { return !r.ingress.Adopted }) {
-		return own
+// byNginxAge puts the last name of the alphabet first among Ingresses of the same second.
+func byNginxAge(a, b *model.Ingress) int {
+	if age := a.Created.Compare(b.Created); age != 0 {
+		return age
 	}
-	h.locations = locationsOf(rules, founder)
-	for l, i := range h.locations {
-		theirs = theirs || asksForRegex(i, l.path)
-	}
-	if theirs != own && h.key != "" && h.asNginx(founder) {
-		return theirs
-	}
-	return own
+	return strings.Compare(b.Name.String(), a.Name.String())
 }
 
 func asksForRegex(i *model.Ingress, path string) bool {
 	return i.Regex || rewrites(i.Policy.Rewrite, path)
+}
+
+// catchAllOf returns the Ingress without rules whose default backend ingress-nginx uses; nil if there is none.
+func catchAllOf(all []*model.Ingress) (oldest *model.Ingress) {
+	for _, i := range all {
+		if i.Adopted && len(i.Rules) == 0 && i.Default != nil && i.Canary == nil &&
+			(oldest == nil || byNginxAge(i, oldest) < 0) {
+			oldest = i
+		}
+	}
+	return oldest
+}
+
+func isRoot(p model.IngressPath) bool { return p.Path == "/" && p.Type != model.PathExact }
+
+// yieldsToCatchAll reports whether an Ingress loses the path "/" without a host, whatever its age is.
+func (h *host) yieldsToCatchAll(i *model.Ingress) bool {
+	if h.catchAll == nil || h.catchAll == i || !h.asNginx(i) {
+		return false
+	}
+	h.note(i.Name, model.PathTaken.Sharedf("as in ingress-nginx, the default backend of Ingress %s gets the other paths "+
+		"of %s; delete one of the two", h.catchAll.Name, h.title()))
+	return true
 }
 
 // fitExpression changes the rule for a path that has become a regular expression, as ingress-nginx does with Exact and
@@ -85,6 +119,11 @@ func (h *host) fitExpression(r *rule, p model.IngressPath) bool {
 // addOwnReading gives a host its second reading if that keeps any requests out, and reports the paths that then differ
 // from ingress-nginx.
 func (r *report) addOwnReading(h, own *table.Host) {
+	if a, b := own.Server, h.Server; a != nil && b != nil && a.Source != b.Source &&
+		!reflect.DeepEqual(a.Policy.Snippet, b.Policy.Snippet) {
+		r.note(a.Source.ObjectName, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet keeps "+
+			"requests for %s out beside that of %s, which has the same age; merge the two", r.title(), b.Source))
+	}
 	for _, rule := range own.Rules.All() {
 		if !rule.Restricts() && !rule.Policy.Snippet.Runs() && rule.Server == nil {
 			continue
@@ -96,7 +135,7 @@ func (r *report) addOwnReading(h, own *table.Host) {
 				(!other.Covers(rule) || rule.Policy.Snippet.Refuses())
 		}
 		start := cmp.Or(rule.Path, "/")
-		if examples := []string{start, start + ".php"}; slices.ContainsFunc(examples, takes) {
+		if examples := []string{start, start + "x"}; slices.ContainsFunc(examples, takes) {
 			r.note(rule.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of path %q of "+
 				"%s also counts for %s; to end that, write each path once, with the type Prefix", cmp.Or(rule.Written, "/"),
 				r.title(), examples[slices.IndexFunc(examples, takes)]))

@@ -54,6 +54,14 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 		case chosen == nil:
 			chosen, by = a, i
 		case a.Equal(*chosen):
+		case i.Adopted && by.Adopted && (byNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
+			// ingress-nginx chooses i, so the stricter of the two counts.
+			if a.Includes(*chosen) {
+				chosen, by = a, i
+			} else if h.unlike(by, "takes the annotations auth-tls-* of Ingress %s", i.Name); !chosen.Includes(*a) {
+				h.closeWhere(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name),
+					func(*rule) bool { return true })
+			}
 		case i.Adopted:
 			h.note(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
 				"the older Ingress %s count for all its paths; write the same in both", h.title(), by.Name))
@@ -79,6 +87,12 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 			"host to spec.tls, and do not turn ssl-redirect off", h.title()))
 	}
 	return chosen
+}
+
+func (h *host) hasPaths(i *model.Ingress) bool {
+	return slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool {
+		return hostKey(r.Host) == h.key && len(r.Paths) > 0
+	})
 }
 
 // closeWhere closes some rules, because the client certificates that an Ingress asks for cannot be checked.

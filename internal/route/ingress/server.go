@@ -20,6 +20,9 @@ func (h *host) closeHost(i *model.Ingress) {
 	if whole {
 		h.server = nil // its locations could reach a server
 	}
+	if whole && h.unmatched != nil { // nobody may try passwords there
+		h.unmatched.changePolicy(func(p *model.RoutePolicy) { p.Access = nil })
+	}
 	for _, r := range h.all() {
 		secure := r.Pool().Upstream.Protocol.TLS() && !r.Passthrough
 		if !r.Closed() && (whole || secure) {
@@ -37,11 +40,11 @@ func (h *host) addAppRoot(rules []claimedRule) {
 		if claimed.ingress.Policy.AppRoot == "" || claimed.To != "" {
 			continue
 		}
-		if n == 0 { // the oldest Ingress needs no path
+		if n == 0 && h.keeps(claimed.ingress, location{path: "/"}) { // the oldest Ingress needs no path
 			by = claimed.ingress
 		}
 		for _, p := range claimed.Paths {
-			if nginxOrder(p.Path, longest) < 0 {
+			if h.keeps(claimed.ingress, locationOf(p)) && nginxOrder(p.Path, longest) < 0 {
 				by, longest = claimed.ingress, p.Path
 			}
 		}

@@ -35,7 +35,7 @@ func (h *host) addSnippets(rules []claimedRule) {
 			with = append(with, r.ingress)
 		}
 	}
-	servers, rival := map[serverKey]*table.Rule{}, h.rivalOf(with)
+	servers := map[serverKey]*table.Rule{}
 	serverOf := func(r *rule) *table.Rule {
 		key := serverKey{class: r.of.Controller}
 		if len(with) > 0 {
@@ -45,12 +45,10 @@ func (h *host) addSnippets(rules []claimedRule) {
 			key.own = r.of
 		}
 		if key.own != nil && key.oldest != nil && r.of.Adopted {
-			if key.own = nil; r.of != rival {
-				h.note(r.of.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
-					"because the older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
-			}
+			key.own = nil
+			h.note(r.of.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
+				"because the older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
 		}
-		key.own = cmp.Or(key.own, rival)
 		if _, has := servers[key]; !has {
 			servers[key] = h.newServer(key, r.of)
 		}
@@ -78,21 +76,6 @@ func (h *host) addSnippets(rules []claimedRule) {
 		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))
 	}
 	h.closePassthrough()
-}
-
-// rivalOf returns the Ingress whose server-snippet ingress-nginx takes in place of the first one; nil if there is none.
-// Either may protect something, so both count.
-func (h *host) rivalOf(with []*model.Ingress) *model.Ingress {
-	if len(with) == 0 {
-		return nil
-	}
-	rival := slices.MinFunc(with, (*model.Ingress).CompareAsNginx)
-	if !rival.Adopted || rival.Server.Snippet.Written == with[0].Server.Snippet.Written {
-		return nil
-	}
-	h.note(with[0].Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet counts for %s beside "+
-		"that of Ingress %s, which has the same age; merge the two", h.title(), rival.Name))
-	return rival
 }
 
 // newServer returns the rule that stands for a server block; nil if it has no directives.

@@ -3,6 +3,7 @@ package table
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 )
@@ -71,22 +72,23 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	hasOwnReading := found.hasOwnReading
 	ok := l.tryOtherReadings(&found, &q, false, value)
 	if ok && hasOwnReading && cmp.Or(found.Rule, p.Fallback) != nil {
-		second := l.match(&q, q.Path.Match, true, value)
-		if l.tryOtherReadings(&second, &q, true, value); !found.Rule.SamePlace(second.Rule) {
-			ok = found.tighten(second)
-		}
+		own := l.match(&q, q.Path.Match, true, value)
+		l.tryOtherReadings(&own, &q, true, value) // a refusal is the strictest result
+		ok = found.tighten(own)
 	}
 	if !ok {
 		return found
 	}
 	if found.Rule == nil {
 		if found.Rule = p.Fallback; p.Fallback.runs() && found.Snippets == nil {
-			alone := Host{Rules: NewRules(p.Fallback)}
-			found.Snippets, found.Rule = p.Fallback, alone.runSnippets(p.Fallback, q.Path.Match, q.Path, value)
+			alone := Listener{Hosts: Hosts[*Host]{}.With(Pattern{}, &Host{Rules: NewRules(p.Fallback)})}
+			ran := alone.match(&q, q.Path.Match, false, value)
+			alone.tryOtherReadings(&ran, &q, false, value)
+			found.Snippets, found.Rule = p.Fallback, ran.Rule
 		}
 	}
-	if found.Rule != nil && found.Rule.blocks(value) {
-		found.Rule = found.Rule.refusal(errorAnswer(403, "Forbidden", "Requests from this client are not allowed."))
+	if r := cmp.Or(found.Rule, found.Unmatched); r != nil && r.blocks(value) {
+		found.Rule = r.refusal(errorAnswer(403, "Forbidden", "Requests from this client are not allowed."))
 	}
 	return found
 }
@@ -94,29 +96,35 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 // tryOtherReadings adds the protection of the other readings of a request to a result. It returns false if the request
 // is refused as ambiguous.
 func (l *Listener) tryOtherReadings(found *Result, q *Request, ownReading bool, value Variables) bool {
-	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
-	if r := found.Rule; r != nil && r.Run != nil && r.Run.readsTarget && value(RawTarget) != value("request_uri") {
-		found.tighten(l.match(q, q.Path.Match, ownReading, func(name string) string {
+	withTarget := func(path, target string) Result {
+		return l.match(q, path, ownReading, func(name string) string {
 			if name == "request_uri" {
-				name = RawTarget
+				return target
 			}
 			return value(name)
-		}))
+		})
+	}
+	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
+	if found.readsTarget() && value(RawTarget) != value("request_uri") {
+		found.tighten(withTarget(q.Path.Match, value(RawTarget)))
 	}
 	for _, reading := range q.Path.Others {
-		switch other := l.match(q, reading, ownReading, value); {
-		case !q.Path.Odd:
-			if !found.tighten(other) {
+		other := l.match(q, reading, ownReading, value)
+		if !q.Path.Odd && !found.tighten(other) || q.Path.Odd && !found.confirm(other) {
+			return false
+		}
+		if q.Path.Odd && other.readsTarget() {
+			query := strings.TrimPrefix(value("request_uri"), q.Path.Escaped)
+			if !found.confirm(withTarget(reading, Escape(reading)+query)) {
 				return false
 			}
-		case !found.Rule.SamePlace(other.Rule) || other.Rule != nil && !found.Rule.Covers(other.Rule):
-			found.refuse(other)
-			return false
-		default:
-			found.Snippets = cmp.Or(found.Snippets, other.Snippets)
 		}
 	}
 	return true
+}
+
+func (r *Result) readsTarget() bool {
+	return r.Rule != nil && r.Rule.Run != nil && r.Rule.Run.readsTarget
 }
 
 // answersProbe reports whether Health comes before the rule for a request, which may be nil. As in nginx, it gives way

@@ -156,8 +156,8 @@ func RulePath(written string, exact bool) (string, error) {
 		written = strings.ReplaceAll(written, "%", "%25")
 	}
 	p, err := ParsePath(written)
-	if err != nil {
-		return "", err
+	if err != nil || p.Odd { // the readings of its requests would have other rules
+		return "", ErrPath
 	}
 	if !exact {
 		return strings.TrimSuffix(p.Match, "/"), nil

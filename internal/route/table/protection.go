@@ -26,16 +26,23 @@ func (r *Rule) Covers(o *Rule) bool {
 		return true
 	case o.Stops() || a == nil:
 		return false
-	case a == b && r.SameAuthPool(o):
+	case (a == b || reflect.DeepEqual(a, b)) && r.SameAuthPool(o):
 		return true
 	}
 	allow := len(b.Allow) == 0 || len(a.Allow) > 0 && model.Covers(b.Allow, a.Allow)
 	basic := b.Basic == nil || a.Basic != nil && r.Source.Namespace == o.Source.Namespace &&
 		a.Basic.Secret == b.Basic.Secret
-	external := b.External == nil || a.External != nil && a.External.Host == b.External.Host &&
-		slices.Equal(a.External.Path, b.External.Path) && r.SameAuthPool(o) &&
-		reflect.DeepEqual(a.External.Filter, b.External.Filter)
+	external := b.External == nil || a.External != nil && asksTheSame(a.External, b.External) && r.SameAuthPool(o)
 	return !a.Any && allow && model.Covers(a.Deny, b.Deny) && basic && external
+}
+
+// asksTheSame reports whether a server for authentication gets the same question by a as by b, and its backends no
+// further headers of the client.
+func asksTheSame(a, b *model.ExternalAuth) bool {
+	return a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
+		reflect.DeepEqual(a.Set, b.Set) && reflect.DeepEqual(a.Filter, b.Filter) &&
+		(a.Cache == nil || reflect.DeepEqual(a.Cache, b.Cache)) &&
+		!slices.ContainsFunc(b.Headers, func(name string) bool { return !slices.Contains(a.Headers, name) })
 }
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.
@@ -66,6 +73,16 @@ func (r *Result) tighten(other Result) bool {
 	stricter.Snippets = cmp.Or(r.Snippets, other.Snippets)
 	*r = stricter
 	return true
+}
+
+// confirm keeps the result if another one has the same rule, and no more protection. Otherwise it refuses the request,
+// and returns false.
+func (r *Result) confirm(other Result) bool {
+	same := r.Rule.SamePlace(other.Rule) && (other.Rule == nil || r.Rule.Covers(other.Rule))
+	if r.Snippets = cmp.Or(r.Snippets, other.Snippets); !same {
+		r.refuse(other)
+	}
+	return same
 }
 
 // refuse answers a request whose readings have two results.

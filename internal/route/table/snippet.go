@@ -140,6 +140,9 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 		return nil, nil
 	}
 	out := r.derive(rule, settings)
+	if r.branch != nil && rule.Controller != nil && out.Policy.CORS != nil && value("request_method") != "OPTIONS" {
+		out.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if"
+	}
 	if stopped {
 		out.Rewrite, out.Policy.RewriteQuery = nil, nil
 	}

@@ -100,8 +100,8 @@ type Host struct {
 	// Parts has a host for each namespace, if several have rules here. One of them decides alone about a request, and
 	// Rules only lists the rules of all.
 	Parts []*Host
-	// OwnReading is the host again, with the paths read as in minato's own classes. Only its protection counts.
-	// It is usually nil.
+	// OwnReading is the host again, with the paths read as in minato's own classes. It gets the requests for
+	// which it has the stricter rule. It is usually nil.
 	OwnReading *Host
 	// Server is Rule.Server for the requests that match none of Rules; nil if there are no snippets for them.
 	Server *Rule

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/model"
-
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"minato/internal/model"
 )
 
 // annotations lists those of a route that have no effect. Kong has annotations where others have filters.

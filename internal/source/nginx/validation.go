@@ -66,6 +66,7 @@ var validations = []validation{
 	{"client-body-buffer-size", matching(`(?i)[\d ]+[bkmg]? *`), drops},
 	{"custom-http-errors", matching(`( *[45]\d\d *,? *)*`), drops},
 	{"ssl-ciphers", matching(`[-\w!:+@= ]*`), drops},
+	{"default-backend", matching(`[a-z]([-a-z\d]*[a-z\d])?`), drops},
 	{"auth-realm", nameWith(" "), drops},
 	{"auth-url", nameWith(ofURLs + "$ "), drops},
 	{"auth-response-headers", matching(` *[-\w]* *(, *[-\w]* *)*`), drops},
@@ -80,7 +81,7 @@ var validations = []validation{
 	{"mirror-target mirror-host proxy-ssl-name", isServer, ignores},
 	{"cors-allow-origin", matching(`[^\r\n]*`), ignores},
 	{"cors-allow-headers", matching(`[-\w, ]*`), ignores},
-	{"cors-allow-methods", matching(`[A-Za-z, ]*`), ignores},
+	{"cors-allow-methods", matching(`( *[A-Za-z]+ *,? *)+`), ignores},
 	{"cors-expose-headers", matching(`[-\w*, ]*`), ignores},
 	{"canary-by-header canary-by-header-value canary-by-cookie session-cookie-name session-cookie-domain", nameWith(" "),
 		ignores},
@@ -104,11 +105,22 @@ func (r *reader) refusedValues() {
 	for _, key := range slices.Sorted(maps.Keys(r.annotations)) {
 		name, ours := strings.CutPrefix(key, Prefix)
 		at := slices.IndexFunc(validations, func(v validation) bool { return ours && listed(v.names, name) })
-		if value := r.annotations[key]; at < 0 || value == "" || validations[at].accepts(value) {
+		if value := r.annotations[key]; at < 0 || value == "" || validations[at].accepts(value) || r.idle(name) {
 			continue
 		}
 		if does := validations[at].reaction; does != ignores || !slices.Contains(r.reported, name) {
 			r.problem(name, "unlike minato, ingress-nginx 1.15 %s", does)
 		}
 	}
+}
+
+// idle reports whether an annotation belongs to a kind of login that the Ingress lacks.
+func (r *reader) idle(name string) bool {
+	main := "auth-url"
+	if name == "auth-realm" {
+		main = "auth-type"
+	} else if strings.HasPrefix(name, "auth-tls-") {
+		main = "auth-tls-secret"
+	}
+	return strings.HasPrefix(name, "auth-") && r.annotations[Prefix+main] == ""
 }

@@ -29,6 +29,10 @@ func (t request) reportedFailures() {
 		same := func(c explain.Choice) bool { return c.Addr == f.Backend }
 		if age := t.Now.Sub(f.At); age < recentFailure &&
 			(!f.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, same)) {
+			if r.Doubt != "" { // a report comes before a guess
+				r.Notef("%s", r.Doubt)
+				r.Doubt = ""
+			}
 			r.Suspect(fmt.Sprintf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text),
 				"correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails")
 			return
