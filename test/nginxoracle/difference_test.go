@@ -35,6 +35,7 @@ const (
 	unreadProtection   difference = "protection that cannot be read"
 	unsupported        difference = "unsupported settings"
 	moreHSTS           difference = "`Strict-Transport-Security`"
+	rootHeaders        difference = "the redirect of `app-root`"
 	emptyBody          difference = "empty bodies"
 	authPath           difference = "`auth-url` without a path"
 	sessionCookies     difference = "session cookies"
@@ -105,6 +106,9 @@ func everywhere(field string, nginx, minato outcome) difference {
 	switch a, b := nginx[field], minato[field]; {
 	case field == "header Strict-Transport-Security" && a == "" && (nginx["body"] == "" || nginx["pages request"] != ""):
 		return moreHSTS
+	case strings.HasPrefix(field, "header Access-Control-") && a == "" && nginx["status"] == "302" &&
+		strings.HasSuffix(nginx["header Location"], ".test/docs/"):
+		return rootHeaders
 	case field == "header Content-Length" && nginx["status"] == "204":
 		return preflightLength
 	case strings.HasSuffix(field, " header Content-Length") && a == "" && b == "0":

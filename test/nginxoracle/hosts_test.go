@@ -135,6 +135,8 @@ func TestSeveralIngressesOfAHost(t *testing.T) {
 		"CORS beside a condition": having(ingress("a", pairs("enable-cors=true | cors-allow-headers=X-A | "+
 			"configuration-snippet=if ($arg_q) { set $a 1; }"), root), ask("/", "200"), ask("/?q=1", "200"),
 			request{method: "OPTIONS", url: "http://app.test/?q=1"}),
+		"CORS beside app-root": having(ingress("a", pairs("enable-cors=true | app-root=/b"), root),
+			ask("/", "302").differing(differences{"header Access-Control-*": rootHeaders})),
 		"two lists of aliases": having(ingress("a", pairs("server-alias=one.test"), root)+
 			ingress("b", pairs("server-alias=two.test"), api), ask("/", "/", "Host: one.test"),
 			ask("/", "/", "Host: two.test").unlikeNginx(aliases)),
