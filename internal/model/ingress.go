@@ -41,6 +41,8 @@ type Ingress struct {
 	// Adopted says that its class was ingress-nginx's. Its users rely on the redirect from "/path" to "/path/", and on the
 	// header Strict-Transport-Security.
 	Adopted bool
+	// OtherController says that the class belonged to another program, so its paths are not read as in ingress-nginx.
+	OtherController bool
 	// OwnAddress is its class if that has an address of its own; empty at the address that classes share.
 	OwnAddress string
 	// OtherClass is spec.ingressClassName, if the annotation names another class. For ingress-nginx, the field counts.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
+	"minato/internal/route/table"
 )
 
 // specific makes an Ingress one of a class that was taken over, with paths of the type ImplementationSpecific.
@@ -72,6 +73,63 @@ func TestOddNamesPassIfAllReadingsHaveOneRule(t *testing.T) {
 			if got := answer(t, p, "x"+path); got != want {
 				t.Errorf("%s: got %s, want %s", path, got, want)
 			}
+		}
+	}
+}
+
+// Ingresses whose names begin with the same letter have the same age.
+func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
+	taken := func(name string, rules ...string) *model.Ingress {
+		i := newIngress(t, name, rules...)
+		i.Adopted = true
+		return i
+	}
+	withTLS, tenant, traefik := taken("c", "default other"), taken("c", "(any) Prefix / tenant"),
+		specific(taken("b", "x Prefix /api api"))
+	withTLS.TLS = []model.IngressTLS{{Hosts: []string{"x"}}}
+	tenant.Name.Namespace, traefik.OtherController = "tenant", true
+	certified := func(ca string, i *model.Ingress) *model.Ingress {
+		i.Policy.TLS = &model.TLSPolicy{
+			Clients: &model.ClientAuth{Secret: model.ObjectName{Name: ca}, Mode: model.ClientRequired}}
+		return i
+	}
+	const root, server, office = "x Prefix / web", "server-snippet", "10.0.0.0/8"
+	for name, c := range map[string]struct {
+		path, want string
+		all        []*model.Ingress
+	}{
+		"a catch-all with a certificate": {"/z", "web", []*model.Ingress{taken("a", root), withTLS}},
+		"a catch-all before a younger namespace": {"/z", "rest",
+			[]*model.Ingress{taken("a", "(any) Prefix / web"), taken("b", "default rest"), tenant}},
+		"the same with expressions": {"/z", "rest", []*model.Ingress{
+			annotate(taken("a", "(any) Prefix / web"), "use-regex", "true"), taken("b", "default rest"), tenant}},
+		"the class minato on the host": {"/admin", "403", []*model.Ingress{
+			annotate(taken("a1", root), server, "add_header X y;"), newIngress(t, "c", "x Prefix /c c"),
+			annotate(taken("a2", "x Prefix /b b"), server, "location /admin { deny all; }")}},
+		"an odd rule":                  {"/a%5Cb", "400", []*model.Ingress{taken("a", root), onlyFor(taken("b", `x Prefix /a\b web`), office)}},
+		"the class of another program": {"/api-keys", "api", []*model.Ingress{taken("a", root), traefik}},
+	} {
+		if got := answer(t, New(snapshot(c.all...)), "x"+c.path); got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+	twoCAs := New(snapshot(certified("one", taken("a1", "x Prefix /a web")),
+		certified("two", annotate(taken("a2", "x Prefix /b web"), server, "location /p { return 200; }"))))
+	if r := lookup(twoCAs, "x", table.Path{Match: "/p"}).Rule; r != nil {
+		t.Errorf("the snippet of a host with two CAs runs: %s", r)
+	}
+	for name, c := range map[string]struct {
+		first, second *model.Ingress
+		closed        bool
+	}{
+		"a list":    {onlyFor(taken("a1", root), office), taken("a2", root), false},
+		"two lists": {onlyFor(taken("a1", root), office), onlyFor(taken("a2", root), "192.0.2.0/24"), true},
+		"a snippet": {annotate(taken("a1", root), server, "deny all;"),
+			annotate(taken("a2", "x Prefix /b web"), server, "add_header X y;"), true},
+	} {
+		c.first.Passthrough = true
+		if r := New(snapshot(c.first, c.second)).Port(443).Passthrough("x"); !r.Restricts() || r.Closed() != c.closed {
+			t.Errorf("ssl-passthrough with %s: got %s", name, r)
 		}
 	}
 }

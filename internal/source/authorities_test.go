@@ -43,6 +43,7 @@ func tlsSecrets(t *testing.T) (text string) {
 type tlsHost struct {
 	class, key string // the class nginx is taken over, with one key in its ConfigMap
 	a, b       string
+	sameAge    bool // otherwise a is older
 	hostless   bool // the rules have no host, and b is in the namespace other
 }
 
@@ -60,11 +61,16 @@ func (h tlsHost) snapshot(t *testing.T) *model.Snapshot {
 		if h.hostless {
 			host, namespace = "", map[string]string{"a": "default", "b": "other"}[name]
 		}
+		year := 2020
+		if name == "b" && !h.sameAge {
+			year++
+		}
 		text += fmt.Sprintf(`---
-{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: %s, name: %s, annotations: {%s}},
+{apiVersion: networking.k8s.io/v1, kind: Ingress,
+ metadata: {namespace: %s, name: %s, annotations: {%s}, creationTimestamp: "%d-01-01T00:00:00Z"},
  spec: {ingressClassName: %s, tls: [{hosts: [x]}], rules: [{host: %q, http: {paths: [
   {path: /%s, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}
-`, namespace, name, written, h.class, host, path)
+`, namespace, name, written, year, h.class, host, path)
 	}
 	b := source.NewBuilder()
 	b.Update(func(b *source.Batch) { b.Policy.TakeOverClass, b.Policy.TakeOverDefaults = "nginx", h.key })
@@ -103,6 +109,8 @@ func TestWhatTheAnnotationsForTLSProtectAndClose(t *testing.T) {
 		{tlsHost{class: "minato", a: "auth-tls-verify-client=on"}, "closed closed", "needs auth-tls-secret"},
 		{tlsHost{class: "minato", a: ca, b: ca}, "on on", ""},
 		{tlsHost{class: "nginx", a: ca + "auth-tls-verify-client=optional", b: ca}, "optional optional", "older Ingress"},
+		{tlsHost{class: "nginx", a: ca + "auth-tls-verify-client=optional", b: ca, sameAge: true}, "on on", ""},
+		{tlsHost{class: "nginx", a: ca, b: ca + "auth-tls-verify-client=optional", sameAge: true}, "on on", "unlike minato"},
 		{tlsHost{class: "minato", a: ca + "auth-tls-verify-client=optional", b: ca}, "optional closed", "older Ingress"},
 		{tlsHost{class: "minato", a: ca, hostless: true}, "on open", "(Ingress other/b)\n"},
 		{tlsHost{class: "nginx", a: ca, hostless: true}, "on open", "unlike in ingress-nginx"},

@@ -22,12 +22,8 @@ func (w *world) settingsOf(class string, configMap *nginx.Global) *nginx.Global 
 		all = append(slices.Clip(flags), "--disable-svc-external-name")
 	}
 	g := cmp.Or(configMap, new(nginx.Global)).For(class, all, w.Policy.DefaultsOf(class), w.namedMap)
-	controller := ""
-	if c := w.IngressClasses.known[model.ObjectName{Name: class}]; c != nil {
-		controller = c.controller
-	}
-	g.Foreign = isOtherController(cmp.Or(controller, class)) ||
-		configMap == nil && len(flags) == 0 && !strings.Contains(cmp.Or(controller, class), "nginx")
+	program := w.programOf(class)
+	g.Foreign = isOtherController(program) || configMap == nil && len(flags) == 0 && !strings.Contains(program, "nginx")
 	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !w.Policy.AdoptAll {
 		s := w.secret(name)
 		if g.DefaultCertificate = s.Certificate; s.Certificate == nil {
@@ -138,4 +134,12 @@ func withUsualPrefix(all map[string]string, class *nginx.Global) map[string]stri
 func unusableDefault(s *SecretObject) string {
 	return fmt.Sprintf("Secret %s, which --default-ssl-certificate names, cannot be used (%s), so clients get a "+
 		"certificate that they do not trust", s.Name, s.Problem)
+}
+
+// programOf returns the controller of a class, or else its name.
+func (w *world) programOf(class string) string {
+	if c := w.IngressClasses.known[model.ObjectName{Name: class}]; c != nil {
+		return cmp.Or(c.controller, class)
+	}
+	return class
 }

@@ -145,6 +145,7 @@ func (w *world) joinController(i *model.Ingress) {
 	}
 	readAgain(i, c.settings)
 	i.TargetPorts = !w.Policy.AdoptAll || c.settings != nil && !c.settings.Foreign
+	i.OtherController = !i.TargetPorts || isOtherController(w.programOf(i.Class))
 	if c.warning != "" {
 		i.Findings.Add(model.ConfigMapUnusable.Findingf("%s", c.warning))
 	}

@@ -103,7 +103,7 @@ func compileMatch(m model.RouteMatch) (out table.Match, ok bool) {
 	out = table.Match{Type: m.Type, Path: m.Path, Regexp: m.Regexp}
 	if m.Type != model.PathRegex {
 		var err error
-		if out.Path, err = table.RulePath(m.Path, m.Type == model.PathExact); err != nil {
+		if out.Path, err = table.RulePath(m.Path, m.Type == model.PathExact); err != nil && out.Path == "" {
 			return out, false
 		}
 	}

@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -24,6 +25,7 @@ type host struct {
 	ownReading bool                        // paths are read as in minato's own classes
 	locations  map[location]*model.Ingress // nil unless all Ingresses were taken over
 	catchAll   *model.Ingress              // see catchAllOf
+	yielded    *rule                       // the first one for "/" whose place catchAll has taken
 	// Of a part:
 	isPart     bool
 	classRegex bool           // its class reads all paths as regular expressions
@@ -84,11 +86,10 @@ func (h *host) finish() *table.Host {
 // addRules adds the rules and the certificate of a host that is no alias.
 func (h *host) addRules(claims []*model.Ingress) {
 	rules := h.claimedRules(claims)
-	h.catchAll = catchAllOf(claims)
-	regex := h.classRegex || slices.ContainsFunc(rules, claimedRule.regex)
-	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r claimedRule) bool { return !r.ingress.Adopted }) {
-		regex = h.arrangeAsNginx(rules, regex)
+	if h.key == "" {
+		h.catchAll = catchAllOf(claims)
 	}
+	regex := h.arrangeAsNginx(rules, h.classRegex || slices.ContainsFunc(rules, claimedRule.regex))
 	for _, r := range rules {
 		h.ruled = true
 		h.addPaths(r, regex)
@@ -159,7 +160,11 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 		r := newRule(i, p.Backend, h.name)
 		p.Type = h.typeOf(i, p, regex)
 		problem := r.setPath(p, regex)
-		if regex && !h.fitExpression(r, p) || isRoot(p) && h.yieldsToCatchAll(i) {
+		if regex && !h.fitExpression(r, p) {
+			continue
+		}
+		if isRoot(p) && h.yieldsToCatchAll(i) {
+			h.yielded = cmp.Or(h.yielded, r)
 			continue
 		}
 		if regex && r.Regexp == nil {
@@ -168,6 +173,9 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 		}
 		if problem != "" {
 			h.note(i.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s", p.Path, h.title(), problem))
+			if !regex && r.Path != "" && (r.Restricts() || r.Policy.Snippet.Refuses()) {
+				h.add(r) // or an open rule would get its requests
+			}
 			continue
 		}
 		r.exempt()

@@ -75,8 +75,12 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 	var rules []*rule
 	for _, part := range parts {
 		for _, r := range part.all() {
-			if r.Rank = r.rank(ages[r.of]); part.classRegex && r.Type == model.PathRegex {
-				h.paths, h.regex = append(h.paths, r), true
+			place := r
+			if r == part.byDefault {
+				place = cmp.Or(part.yielded, r)
+			}
+			if place.Rank = place.rank(ages[place.of]); part.classRegex && place.Type == model.PathRegex {
+				h.paths, h.regex = append(h.paths, place), true
 			}
 			rules = append(rules, r)
 		}
@@ -86,6 +90,11 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 	for n, r := range h.sortedPaths() {
 		if r.Rank[0] = uint16(len(h.paths) - n); n > 0 && h.paths[n-1].Path == r.Path {
 			r.Rank[0] = h.paths[n-1].Rank[0]
+		}
+	}
+	for _, part := range parts {
+		if part.yielded != nil { // or the "/" of a younger namespace would come first
+			part.byDefault.Rank = part.yielded.Rank
 		}
 	}
 	h.warnOfHidden()

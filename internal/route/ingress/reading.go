@@ -14,9 +14,11 @@ import (
 // the type ImplementationSpecific for Prefix, so "/admin" does not protect "/admin.php". A host with such a path is
 // compiled in both ways, and its requests get the stricter result.
 
+func ofNginx(i *model.Ingress) bool { return i.Adopted && !i.OtherController }
+
 // asNginx reports whether a difference of ingress-nginx counts for an Ingress, and records that.
 func (h *host) asNginx(i *model.Ingress) bool {
-	counts := i.Adopted && !h.ownReading
+	counts := ofNginx(i) && !h.ownReading
 	h.twoReadings = h.twoReadings || counts
 	return counts
 }
@@ -40,12 +42,22 @@ func locationOf(p model.IngressPath) location { return location{p.Path, p.Type =
 // keeps reports whether ingress-nginx gives a location to no other Ingress.
 func (h *host) keeps(i *model.Ingress, l location) bool { return cmp.Or(h.locations[l], i) == i }
 
-// arrangeAsNginx sorts the rules of a host whose Ingresses were all taken over, and finds their locations. It returns
-// whether the paths are regular expressions, for which only the Ingresses with a location count.
+// arrangeAsNginx sorts the rules that were taken over among themselves. If the host has no others, it finds their
+// locations. It returns whether the paths are regular expressions, for which only the Ingresses with a location count.
 func (h *host) arrangeAsNginx(rules []claimedRule, ownRegex bool) (regex bool) {
 	byAge := func(a, b claimedRule) int { return byNginxAge(a.ingress, b.ingress) }
-	if !slices.IsSortedFunc(rules, byAge) && h.asNginx(rules[0].ingress) {
-		slices.SortStableFunc(rules, byAge)
+	taken := slices.DeleteFunc(slices.Clone(rules), func(r claimedRule) bool { return !ofNginx(r.ingress) })
+	onlyTaken := len(taken) > 0 && len(taken) == len(rules)
+	if !slices.IsSortedFunc(taken, byAge) && h.asNginx(taken[0].ingress) {
+		slices.SortStableFunc(taken, byAge)
+		for n, r := range rules {
+			if ofNginx(r.ingress) {
+				rules[n], taken = taken[0], taken[1:]
+			}
+		}
+	}
+	if !onlyTaken {
+		return ownRegex
 	}
 	h.locations = map[location]*model.Ingress{}
 	if h.key != "" {
@@ -80,7 +92,7 @@ func asksForRegex(i *model.Ingress, path string) bool {
 // catchAllOf returns the Ingress without rules whose default backend ingress-nginx uses; nil if there is none.
 func catchAllOf(all []*model.Ingress) (oldest *model.Ingress) {
 	for _, i := range all {
-		if i.Adopted && len(i.Rules) == 0 && i.Default != nil && i.Canary == nil &&
+		if ofNginx(i) && len(i.Rules) == 0 && i.Default != nil && i.Canary == nil &&
 			(oldest == nil || byNginxAge(i, oldest) < 0) {
 			oldest = i
 		}
@@ -124,6 +136,7 @@ func (r *report) addOwnReading(h, own *table.Host) {
 		r.note(a.Source.ObjectName, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet keeps "+
 			"requests for %s out beside that of %s, which has the same age; merge the two", r.title(), b.Source))
 	}
+	r.protectPassthrough(h, own)
 	for _, rule := range own.Rules.All() {
 		if !rule.Restricts() && !rule.Policy.Snippet.Runs() && rule.Server == nil {
 			continue
@@ -141,4 +154,21 @@ func (r *report) addOwnReading(h, own *table.Host) {
 				r.title(), examples[slices.IndexFunc(examples, takes)]))
 		}
 	}
+}
+
+// protectPassthrough decides about ssl-passthrough once, because its connections have no requests to compare.
+func (r *report) protectPassthrough(h, own *table.Host) {
+	a, b := h.Passthrough, own.Passthrough
+	switch {
+	case a == nil || b != nil && a.Covers(b):
+		return
+	case b == nil || b.Covers(a):
+		h.Passthrough = b
+	default:
+		closed := *a
+		closed.ClosedBecause = "TLS connections are closed, because " + b.Source.String() + " has another protection for /"
+		h.Passthrough = &closed
+	}
+	r.note(a.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of other Ingresses "+
+		"counts for ssl-passthrough of %s; keep one Ingress for this host", r.title()))
 }

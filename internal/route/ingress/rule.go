@@ -66,10 +66,10 @@ func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 		return ""
 	}
 	path, err := table.RulePath(r.Written, r.Type != model.PathPrefix)
-	if err != nil {
+	if r.Path = path; err != nil {
 		return "write it as /NAME/NAME"
 	}
-	if r.Path = path; r.Type == model.PathStart && path == "/" {
+	if r.Type == model.PathStart && path == "/" {
 		r.Type, r.Path = model.PathPrefix, ""
 	}
 	return ""
@@ -123,7 +123,7 @@ func (r *rule) changePolicy(change func(*model.RoutePolicy)) {
 func (r *rule) finish(host string) *table.Rule {
 	out := r.Rule
 	out.Host = host
-	asRoot := r.Default && r.of.Adopted && host != "" // ingress-nginx makes the path "/" of it
+	asRoot := r.Default && ofNginx(r.of) && host != "" // ingress-nginx makes the path "/" of it
 	if (r.Type == model.PathRegex || asRoot) && rewrites(r.Policy.Rewrite, cmp.Or(r.Written, "/")) {
 		out.Rewrite = r.Policy.Rewrite
 	}

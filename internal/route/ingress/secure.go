@@ -50,7 +50,7 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 		switch a := i.Policy.TLS.Clients; {
 		case a == nil:
 		case h.handshake != nil && !h.handshake.Clients.Asks():
-			h.closeWhere(i, "other namespaces have rules without a host too", func(*rule) bool { return true })
+			h.closeAll(i, "other namespaces have rules without a host too")
 		case chosen == nil:
 			chosen, by = a, i
 		case a.Equal(*chosen):
@@ -59,8 +59,7 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 			if a.Includes(*chosen) {
 				chosen, by = a, i
 			} else if h.unlike(by, "takes the annotations auth-tls-* of Ingress %s", i.Name); !chosen.Includes(*a) {
-				h.closeWhere(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name),
-					func(*rule) bool { return true })
+				h.closeAll(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name))
 			}
 		case i.Adopted:
 			h.note(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
@@ -93,6 +92,11 @@ func (h *host) hasPaths(i *model.Ingress) bool {
 	return slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool {
 		return hostKey(r.Host) == h.key && len(r.Paths) > 0
 	})
+}
+
+func (h *host) closeAll(by *model.Ingress, reason string) {
+	h.closeUnruled()
+	h.closeWhere(by, reason, func(*rule) bool { return true })
 }
 
 // closeWhere closes some rules, because the client certificates that an Ingress asks for cannot be checked.

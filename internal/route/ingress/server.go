@@ -18,16 +18,21 @@ func (h *host) closeHost(i *model.Ingress) {
 		return
 	}
 	if whole {
-		h.server = nil // its locations could reach a server
-	}
-	if whole && h.unmatched != nil { // nobody may try passwords there
-		h.unmatched.changePolicy(func(p *model.RoutePolicy) { p.Access = nil })
+		h.closeUnruled()
 	}
 	for _, r := range h.all() {
 		secure := r.Pool().Upstream.Protocol.TLS() && !r.Passthrough
 		if !r.Closed() && (whole || secure) {
 			r.close(model.Protection{Annotations: i.Protection.Annotations, Hosts: whole, From: i.Name})
 		}
+	}
+}
+
+// closeUnruled leaves only error 404 to the paths without a rule.
+func (h *host) closeUnruled() {
+	h.server = nil          // its locations could reach a server
+	if h.unmatched != nil { // nobody may try passwords there
+		h.unmatched.changePolicy(func(p *model.RoutePolicy) { p.Access = nil })
 	}
 }
 

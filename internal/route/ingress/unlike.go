@@ -11,7 +11,7 @@ import (
 // This file names the habits of ingress-nginx that minato does not share, for the Ingresses that were taken over.
 
 func (r *report) unlike(i *model.Ingress, format string, v ...any) {
-	if i.Adopted {
+	if ofNginx(i) {
 		r.note(i.Name, model.SettingIgnored.Findingf("unlike minato, ingress-nginx "+format, v...))
 	}
 }

@@ -149,20 +149,21 @@ func plain(s string) bool {
 	return true
 }
 
-// RulePath returns the path of a rule in the form of Path.Match. A prefix has no slash at its end.
+// RulePath returns the path of a rule in the form of Path.Match. A prefix has no slash at its end. An odd path
+// is returned with ErrPath: the readings of its requests have other rules, so its rule can only make them fail.
 func RulePath(written string, exact bool) (string, error) {
 	// Users write paths without escapes. A valid escape means what it means in a request.
 	if _, err := url.PathUnescape(written); err != nil {
 		written = strings.ReplaceAll(written, "%", "%25")
 	}
-	p, err := ParsePath(written)
-	if err != nil || p.Odd { // the readings of its requests would have other rules
-		return "", ErrPath
+	p, err := ParsePath(keepEscaped(written, ""))
+	if p.Odd {
+		err = ErrPath
 	}
 	if !exact {
-		return strings.TrimSuffix(p.Match, "/"), nil
+		return strings.TrimSuffix(p.Match, "/"), err
 	}
-	return p.Match, nil
+	return p.Match, err
 }
 
 // Escape encodes a path in the form of Path.Match for a request or an address.
