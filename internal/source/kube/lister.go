@@ -28,6 +28,7 @@ func listWatch(client kubernetes.Interface, l lister) cache.ListerWatcher {
 	if c, ok := client.(clients); ok {
 		client = c.Interface
 	}
+	l = &restorable{lister: l}
 	return cache.ToListWatcherWithWatchListSemantics(
 		&cache.ListWatch{ListWithContextFunc: l.List, WatchFuncWithContext: l.Watch}, client)
 }
