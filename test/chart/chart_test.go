@@ -183,6 +183,10 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 	minatoDNS := func(fields string) []string {
 		return []string{"{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: kube-system, name: minato-dns" + fields + "}"}
 	}
+	servingIn := func(release string) []string {
+		return minatoDNS(", annotations: {meta.helm.sh/release-namespace: minato-system, meta.helm.sh/release-name: " +
+			release + "}}, spec: {template: {metadata: {labels: {k8s-app: kube-dns}}}}")
+	}
 	for want, i := range map[string]installation{
 		"a Service of type ClusterIP":     {values: "ingress: {service: {type: ClusterIP, nodePorts: {http: 30080}}}"},
 		"no such alert":                   {values: "monitoring: {alerts: true, disabledAlerts: [PoolFull]}"},
@@ -211,6 +215,9 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 				"kube-system/kube-proxy", "spec: {template: {spec: {nodeName: stopped-by-minato-migrate}}}")}},
 		"keep dns.enabled": {values: "dns: {enabled: false}",
 			cluster: minatoDNS("}, spec: {template: {metadata: {labels: {k8s-app: kube-dns}}}}")},
+		"release minato-system/first; upgrade that one, and add further Ingress classes to its value ingress.classes": {
+			values: "{dns: {enabled: false}, ingress: {classes: {inner: {}}}}", cluster: servingIn("first")},
+		"minato-dns answers":   {values: "dns: {enabled: false}", cluster: servingIn("minato")},
 		"because of dns.serve": {cluster: minatoDNS(", annotations: {minato.io/served-by-chart: 'true'}}")},
 		"the setting share-hosts, which would be lost": {namespace: "kube-system",
 			cluster: []string{configMap("kube-system/minato-agent", "agent.yaml", "share-hosts: true")}},

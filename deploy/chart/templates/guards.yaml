@@ -4,29 +4,38 @@
 {{- end -}}
 
 {{- $namespace := .Release.Namespace -}}
-{{- with lookup "rbac.authorization.k8s.io/v1" "ClusterRoleBinding" "" "minato-proxy" -}}
+{{- $dns := lookup "apps/v1" "Deployment" "kube-system" "minato-dns" -}}
+{{- $binding := lookup "rbac.authorization.k8s.io/v1" "ClusterRoleBinding" "" "minato-proxy" -}}
+{{- /* To a second release, the jobs of the first look like jobs that it would end. */ -}}
+{{- $second := "" -}}
+{{- $marks := or $dns $binding | dig "metadata" "annotations" dict -}}
+{{- $owner := printf "%s/%s" (get $marks "meta.helm.sh/release-namespace") (get $marks "meta.helm.sh/release-name") -}}
+{{- if not (has $owner (list "/" (printf "%s/%s" $namespace .Release.Name))) -}}
+  {{- $second = printf "minato is already installed as release %s; upgrade that one, and add further Ingress classes to its value ingress.classes" $owner -}}
+{{- end -}}
+
+{{- with $binding -}}
   {{- range .subjects -}}
     {{- if and $.Values.agent.components (eq .name "minato-agent") (ne .namespace $namespace) -}}
-      {{- fail (printf "minato-agent is already installed in namespace %s; use that namespace (see docs/start/install.md)" .namespace) -}}
+      {{- fail (or $second (printf "minato-agent is already installed in namespace %s; use that namespace (see docs/start/install.md)" .namespace)) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
 
 {{- if and (include "minato.switched" (dict "job" "proxy")) (not (has "proxy" .Values.agent.components))
       (has "proxy" (include "minato.installedConfig" . | fromYaml).components) -}}
-  {{- fail "the agents forward the cluster's Services; keep proxy in agent.components until `minato migrate cluster --revert proxy` has run, or delete the stopped DaemonSet kube-proxy" -}}
+  {{- fail (or $second "the agents forward the cluster's Services; keep proxy in agent.components until `minato migrate cluster --revert proxy` has run, or delete the stopped DaemonSet kube-proxy") -}}
 {{- end -}}
 
 {{- $dnsPods := lookup "v1" "Service" "kube-system" "kube-dns" | dig "spec" "selector" "app.kubernetes.io/name" "" -}}
 {{- if and (eq $dnsPods "minato-agent") (eq $namespace "kube-system") (not (has "dns" .Values.agent.components)) -}}
-  {{- fail "the agents answer the cluster's DNS; keep dns in agent.components until `minato migrate cluster --switch dns` has run" -}}
+  {{- fail (or $second "the agents answer the cluster's DNS; keep dns in agent.components until `minato migrate cluster --switch dns` has run") -}}
 {{- end -}}
-{{- $dns := lookup "apps/v1" "Deployment" "kube-system" "minato-dns" -}}
 {{- if and (include "minato.switched" (dict "job" "dns")) (not .Values.dns.enabled) -}}
-  {{- fail "minato-dns answers the cluster's DNS; keep dns.enabled until `minato migrate cluster --revert dns` has run" -}}
+  {{- fail (or $second "minato-dns answers the cluster's DNS; keep dns.enabled until `minato migrate cluster --revert dns` has run") -}}
 {{- end -}}
 {{- if and (dig "metadata" "annotations" "minato.io/served-by-chart" "" $dns) (not .Values.dns.serve) -}}
-  {{- fail "minato-dns answers the cluster's DNS because of dns.serve; keep that value, or remove the Deployment's annotation minato.io/served-by-chart" -}}
+  {{- fail (or $second "minato-dns answers the cluster's DNS because of dns.serve; keep that value, or remove the Deployment's annotation minato.io/served-by-chart") -}}
 {{- end -}}
 
 {{- range (lookup "v1" "Namespace" "" "").items -}}
