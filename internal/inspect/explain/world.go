@@ -74,6 +74,8 @@ type World struct {
 	OtherPolicies []string
 	// FlannelVXLAN has the nodes that are known to reach the pods of other nodes through this tunnel.
 	FlannelVXLAN map[string]bool
+	// CalicoTunnels has the addresses of each node's tunnels, the likeliest first. Within a subnet, they may be unused.
+	CalicoTunnels map[string][]netip.Addr
 }
 
 // SetEngine describes `minato up`. The engine is nil for a release that enforces nothing, and without policies.

@@ -32,16 +32,17 @@ type Object = runtime.Object
 type Inventory struct {
 	// Snapshot treats every Ingress as served, without certificates, and without protection that minato cannot give:
 	// the cluster's own controller may well be able to.
-	Snapshot     *model.Snapshot
-	Pods         *kube.Pods
-	Domain       string
-	DNS          model.ServiceName             // the Service of the cluster's DNS
-	ServiceCIDRs []netip.Prefix                // unknown before Kubernetes 1.33
-	Classes      map[string]model.IngressClass // nil if they cannot be read
-	NodesOutside map[netip.Addr]netip.Addr     // the external addresses of nodes, each with the own one of its node
-	KubeProxy    string                        // its configuration file; empty if there is none
-	FlannelVXLAN map[string]bool               // the nodes that reach the pods of other nodes through this tunnel
-	Engine       *netpol.Engine                // of `minato up`, if that has NetworkPolicies
+	Snapshot      *model.Snapshot
+	Pods          *kube.Pods
+	Domain        string
+	DNS           model.ServiceName             // the Service of the cluster's DNS
+	ServiceCIDRs  []netip.Prefix                // unknown before Kubernetes 1.33
+	Classes       map[string]model.IngressClass // nil if they cannot be read
+	NodesOutside  map[netip.Addr]netip.Addr     // the external addresses of nodes, each with the own one of its node
+	KubeProxy     string                        // its configuration file; empty if there is none
+	FlannelVXLAN  map[string]bool               // the nodes that reach the pods of other nodes through this tunnel
+	CalicoTunnels map[string][]netip.Addr       // see explain.World
+	Engine        *netpol.Engine                // of `minato up`, if that has NetworkPolicies
 
 	// Assumed says what was taken for granted about Gateways and routes.
 	Assumed map[model.ObjectRef]model.Assumption
@@ -81,7 +82,8 @@ type collection struct {
 
 func newCollection(from source.Reader, pods *kube.Pods, unseen Unseen) *collection {
 	i := &Inventory{Pods: pods, Classes: map[string]model.IngressClass{}, NodesOutside: map[netip.Addr]netip.Addr{},
-		FlannelVXLAN: map[string]bool{}, Assumed: map[model.ObjectRef]model.Assumption{}}
+		FlannelVXLAN: map[string]bool{}, CalicoTunnels: map[string][]netip.Addr{},
+		Assumed: map[model.ObjectRef]model.Assumption{}}
 	return &collection{from: from, Inventory: i, namespaces: map[string]source.Namespace{},
 		nginx:    map[string]*source.ClassObject{},
 		gateways: gatewayAPI{objects: map[model.ObjectRef]*unstructured.Unstructured{}, unseen: unseen, assumed: i.Assumed}}
@@ -165,6 +167,13 @@ func (c *collection) note(k source.Kind, o source.Object) {
 func (c *collection) addNode(o *corev1.Node) {
 	n := source.Node(o)
 	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
+	// With WireGuard, a node still has the address of its other tunnel.
+	for _, kind := range []string{"IPv4WireguardInterface", "IPv6WireguardInterface", "IPv4VXLANTunnel",
+		"IPv6VXLANTunnel", "IPv4IPIPTunnel"} {
+		if a, err := netip.ParseAddr(o.Annotations["projectcalico.org/"+kind+"Addr"]); err == nil {
+			c.CalicoTunnels[o.Name] = append(c.CalicoTunnels[o.Name], a)
+		}
+	}
 	for _, at := range o.Status.Addresses {
 		a, err := netip.ParseAddr(at.Address)
 		if own := n.Addr(a.Is6()); err == nil && own.IsValid() && !slices.Contains(n.Addrs, a) {

@@ -77,13 +77,13 @@ func (p *policyCheck) ingressViews(w flow) (views []view) {
 		views = append(views, view{from: from, to: w.to, port: w.port, when: when})
 	}
 	addNode := func(from party) {
-		tunnel, ok := p.tunnel(from.node, ipv6)
+		tunnel, network, ok := p.tunnel(from.node, ipv6)
 		if ok && p.FlannelVXLAN[from.node] {
 			tunnel.name += fmt.Sprintf(" (its tunnel, %s)", tunnel.Addrs.Addr())
 			add(tunnel, "")
 		} else if add(from, ""); ok {
-			add(tunnel, fmt.Sprintf("%s sends through a tunnel with an address of its own, such as flannel's %s", from.node,
-				tunnel.Addrs.Addr()))
+			add(tunnel, fmt.Sprintf("%s sends through a tunnel with an address of its own, such as %s's %s", from.node,
+				network, tunnel.Addrs.Addr()))
 			views[1].tunnel = true
 		}
 	}

@@ -162,10 +162,15 @@ func (f *Facts) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// tunnel returns a node with the address that flannel gives to its end of the tunnel.
-func (f *Facts) tunnel(node string, ipv6 bool) (party, bool) {
+// tunnel returns a node with the address of its end of a tunnel, and the pod network that gives it that address.
+func (f *Facts) tunnel(node string, ipv6 bool) (_ party, network string, ok bool) {
+	for _, a := range f.world.CalicoTunnels[node] {
+		if a.Is6() == ipv6 && !f.world.FlannelVXLAN[node] { // Canal has the annotations of both
+			return f.nodeAt(node, a), "Calico", true
+		}
+	}
 	cidr, ok := f.podRange(node, ipv6)
-	return f.nodeAt(node, cidr.Addr()), ok
+	return f.nodeAt(node, cidr.Addr()), "flannel", ok
 }
 
 // client returns the origin of the question. inFamily completes its address.
