@@ -2,6 +2,7 @@ package podcontrol
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"syscall"
 	"time"
@@ -32,7 +33,11 @@ func (p *Process) report() report.Pod {
 	add(notReady, unready)
 	if p.Refusals != nil {
 		add("no connection to the API", p.Refusals.Unreachable())
-		if refusal := p.Refusals.Err(); unready == nil && refusal != nil {
+		switch rejected, refusal := p.Refusals.Rejected(), p.Refusals.Err(); {
+		case unready != nil: // a fault already
+		case rejected != nil:
+			add("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", rejected))
+		case refusal != nil:
 			r.Warnings = append(r.Warnings, report.Problem{Part: "API", Error: refusal.Error()})
 		}
 	}

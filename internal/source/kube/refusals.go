@@ -32,6 +32,13 @@ func (r *Refusals) Err() error {
 		strings.Join(slices.Compact(slices.Sorted(maps.Values(r.forbidden))), ", "))
 }
 
+// Rejected says why the API grants no request at all, such as a token that it no longer accepts.
+func (r *Refusals) Rejected() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.rejected
+}
+
 // Stale reports whether Services or Ingresses would follow their changes late, because a watch is forbidden. A
 // reflector then lists again and again, so its snapshots are complete all the same.
 func (r *Refusals) Stale() bool {
