@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -52,6 +53,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Finding, error) {
 	f.checkServed(s)
 	f.checkPods(s)
 	f.checkJobs(s)
+	f.checkSpread(s)
 	var proxies []Pod
 	for _, p := range s.Pods {
 		if p.Report.Does(report.Proxy) {
@@ -172,6 +174,32 @@ func (f *findings) checkJobs(s Status) {
 	if dns > 0 && servingDNS == 0 {
 		f.add("dns", checklist.Warn, "switch with `minato migrate cluster --switch dns`",
 			"the DNS pods get no queries, because they lack the label k8s-app=kube-dns")
+	}
+}
+
+// checkSpread looks for replicas that share one node. That happens if the other nodes become ready later, because the
+// scheduler never moves a pod.
+func (f *findings) checkSpread(s Status) {
+	nodes, replicas := map[string]bool{}, map[string][]Pod{}
+	for _, p := range s.Pods {
+		if !p.Ready || p.Terminating {
+			continue
+		}
+		if nodes[p.Node] = true; p.Workload == DNS || p.Workload == Ingress {
+			name := p.Workload
+			if p.Class != "" {
+				name += " for class " + p.Class
+			}
+			replicas[name] = append(replicas[name], p.Pod)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(replicas)) {
+		all, first := replicas[name], replicas[name][0]
+		if len(nodes) > 1 && len(all) > 1 && !slices.ContainsFunc(all, func(p Pod) bool { return p.Node != first.Node }) {
+			f.add("spread", checklist.Warn,
+				fmt.Sprintf("if another node can take it, run `kubectl delete pod -n %s %s`", first.Namespace, first.Name),
+				fmt.Sprintf("all ready pods of %s run on %s, so they fail together", name, first.Node))
+		}
 	}
 }
 

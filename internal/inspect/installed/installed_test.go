@@ -301,6 +301,28 @@ fail forwarding: node2: net.ipv4.ip_forward is 0
 warn conntrack: node2: the table is at least 90 % full; a full one drops new connections`)
 }
 
+func TestDoctorWarnsOfReplicasOnOneOfSeveralNodes(t *testing.T) {
+	for name, c := range map[string]struct {
+		agents, replicas string // their nodes
+		warns            bool
+	}{
+		"together": {"a b", "a a", true}, "apart": {"a b", "a b", false},
+		"one node": {"a", "a a", false}, "one replica": {"a b", "a", false},
+	} {
+		w := newWorld(t)
+		for node := range strings.FieldsSeq(c.agents) {
+			w.agent(node, reporting(proxy, nil))
+		}
+		for n, node := range strings.Fields(c.replicas) {
+			w.Add(podapi.Pod(DNS, "kube-system", fmt.Sprint("dns-", n), node), reporting(report.Pod{Serving: true}, nil))
+		}
+		found, err := w.open("").Doctor(t.Context())
+		if err != nil || strings.Contains(fmt.Sprint(found), "kubectl delete pod -n kube-system dns-") != c.warns {
+			t.Errorf("%s: got %v, %v", name, found, err)
+		}
+	}
+}
+
 func TestWithoutMinatoExplainStaysAsItIs(t *testing.T) {
 	w := newWorld(t)
 	if _, err := w.open("").Status(t.Context(), ""); !errors.Is(err, ErrNotInstalled) {
