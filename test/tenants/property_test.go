@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -94,7 +95,7 @@ func compare(before, after *route.Plan, a, b *tenant, compared map[string]int) (
 				q := table.Request{Port: port, SNI: host, Host: host, Path: parsed}
 				old, now := before.Lookup(q, table.PlainRequest), after.Lookup(q, table.PlainRequest)
 				if old.Rule == nil || anyHost &&
-					takesPath(parsed, cmp.Or(now.Snippets, now.Rule), cmp.Or(old.Snippets, old.Rule)) {
+					(takesPath(parsed, b.claimOf(now), a.claimOf(old)) || staysForbidden(old.Rule, now.Rule)) {
 					continue
 				}
 				compared[old.Rule.Source.Kind]++
@@ -113,6 +114,27 @@ func (t *tenant) takesHost(a *tenant, name string, ruling *table.Host) bool {
 	_, domain, _ := strings.Cut(name, ".")
 	return !slices.Contains(a.named, name) && slices.Contains(t.hosts, name) || ruling.Name == "" &&
 		slices.Contains(t.hosts, "*."+domain)
+}
+
+// claimOf returns the rule by which the tenant has got a request. In a class that was taken over, its default backend
+// serves its rule for "/".
+func (t *tenant) claimOf(found table.Result) *table.Rule {
+	r := cmp.Or(found.Snippets, found.Rule)
+	if found.Rule != nil && found.Rule.Source.Namespace != r.Source.Namespace {
+		r = found.Rule // the snippets ran for a reading that has lost
+	}
+	if r != nil && r.Default && t.root && t.class == "nginx" {
+		return &table.Rule{Source: r.Source, Written: "/"}
+	}
+	return r
+}
+
+// staysForbidden reports whether one "deny all" gives error 403 in both cases: first in the server-snippet, and then as
+// the access control of a rule.
+func staysForbidden(old, now *table.Rule) bool {
+	everybody := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
+	return old.Policy.Answer != nil && old.Policy.Answer.Status == 403 && now != nil && now.Source == old.Source &&
+		now.Policy.Access != nil && !now.Policy.Access.Any && model.Covers(now.Policy.Access.Deny, everybody)
 }
 
 // takesPath reports whether a rule of b comes before one of a by its path.
@@ -176,6 +198,10 @@ func outcomeOf(p *route.Plan, found table.Result) outcome {
 	r := found.Rule
 	if r == nil {
 		return outcome{}
+	}
+	if r.Controller != nil && r.Type == model.PathStart { // in a class that was taken over, one path has both types
+		r = new(*r)
+		r.Type = model.PathPrefix
 	}
 	o := outcome{rule: r.String(), closed: r.ClosedBecause, policy: *r.Policy, rewrite: r.Rewrite, backends: r.Backends,
 		pools: r.Pools(), security: found.Security, redirected: found.RedirectsToHTTPS()}

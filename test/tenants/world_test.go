@@ -27,6 +27,7 @@ type tenant struct {
 	named   []string // the hosts of its rules, unless they are those of a canary
 	hosts   []string // all of them, with aliases
 	regex   bool     // a path without a host is a regular expression
+	root    bool     // it has a rule for all paths without a host
 	anyHost bool     // it has rules without a host, or only a default backend
 }
 
@@ -70,10 +71,12 @@ func (t *tenant) ingress(name string) {
 	if t.IntN(8) == 0 {
 		spec, t.anyHost = spec+", defaultBackend: "+backend, true
 	} else {
+		kind := t.one("Prefix", "Prefix", "Exact", "ImplementationSpecific")
 		spec += fmt.Sprintf(", rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: %s}]}}]", host, path,
-			t.one("Prefix", "Prefix", "Exact", "ImplementationSpecific"), backend)
+			kind, backend)
 		if !strings.Contains(chosen, "canary") {
 			t.named = append(t.named, host)
+			t.root = t.root || host == "" && path == "/" && kind != "Exact"
 		}
 		if t.hosts = append(t.hosts, host); host == "" {
 			t.anyHost = true

@@ -27,7 +27,6 @@ type host struct {
 	catchAll   *model.Ingress              // see catchAllOf
 	yielded    *rule                       // the first one for "/" whose place catchAll has taken
 	// Of a part:
-	isPart     bool
 	classRegex bool           // its class reads all paths as regular expressions
 	handshake  *model.HostTLS // that an older namespace has decided about; nil if there is none
 }
@@ -39,15 +38,14 @@ func newHost(key string) *host { return &host{key: key, report: &report{name: pa
 func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ingress) {
 	key := h.key
 	all = keepOwner(h, all)
-	canary := func(i *model.Ingress) bool { return i.Canary != nil }
-	claims := slices.DeleteFunc(slices.Clone(all), canary)
+	claims := slices.DeleteFunc(slices.Clone(all), isCanary)
 	if by := aliasOf(key, claims); by != nil {
 		h.addAlias(by, claims, named)
 	} else {
 		h.addRules(claims)
 	}
 	for _, i := range all {
-		if canary(i) {
+		if isCanary(i) {
 			h.addCanary(i)
 		}
 	}
@@ -85,11 +83,7 @@ func (h *host) finish() *table.Host {
 
 // addRules adds the rules and the certificate of a host that is no alias.
 func (h *host) addRules(claims []*model.Ingress) {
-	rules := h.claimedRules(claims)
-	if h.key == "" {
-		h.catchAll = catchAllOf(claims)
-	}
-	regex := h.arrangeAsNginx(rules, h.classRegex || slices.ContainsFunc(rules, claimedRule.regex))
+	rules, regex := h.arrange(claims)
 	for _, r := range rules {
 		h.ruled = true
 		h.addPaths(r, regex)
@@ -111,6 +105,16 @@ func (h *host) addRules(claims []*model.Ingress) {
 	}
 	h.addSnippets(rules)
 }
+
+// arrange returns the rules of the host in their order, and whether their paths are regular expressions.
+func (h *host) arrange(claims []*model.Ingress) (rules []claimedRule, regex bool) {
+	if rules = h.claimedRules(claims); h.key == "" {
+		h.catchAll = catchAllOf(claims)
+	}
+	return rules, h.arrangeAsNginx(rules, h.classRegex || slices.ContainsFunc(rules, claimedRule.regex))
+}
+
+func isCanary(i *model.Ingress) bool { return i.Canary != nil }
 
 // claimedRule is a rule for a host, with the Ingress that has it.
 type claimedRule struct {

@@ -35,12 +35,16 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 	whole := newHost("")
 	// In a class that was taken over, one regular expression turns the paths of all namespaces into such.
 	regex := map[string]bool{}
-	for _, r := range whole.claimedRules(all) {
-		regex[r.ingress.Class] = regex[r.ingress.Class] || r.ingress.Adopted && r.ingress.Canary == nil && r.regex()
+	for _, group := range groups {
+		alone := &host{report: whole.report, ownReading: ownReading}
+		rules, asks := alone.arrange(slices.DeleteFunc(slices.Clone(group), isCanary))
+		for _, r := range rules {
+			regex[r.ingress.Class] = regex[r.ingress.Class] || asks && r.ingress.Adopted && r.regex()
+		}
 	}
 	var parts []*host
 	for _, group := range groups {
-		h := &host{report: whole.report, ownReading: ownReading, isPart: true}
+		h := &host{report: whole.report, ownReading: ownReading}
 		h.classRegex = slices.ContainsFunc(group, func(i *model.Ingress) bool { return regex[i.Class] })
 		if len(parts) > 0 {
 			h.handshake = cmp.Or(parts[0].security, new(model.HostTLS))
