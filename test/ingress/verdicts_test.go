@@ -94,7 +94,7 @@ var clusters = map[string]cluster{
 	"an invalid ca.crt": {ingresses: closedSite, status: 503, codes: "broken Closed", unseen: "kubeconfig files",
 		migrate: ingress.Closed, blocks: "closed"},
 	"an unknown variable": {status: 503, codes: "broken Closed", unseen: "kubeconfig files", migrate: ingress.Closed,
-		blocks: "closed", ingresses: site("site", "nginx", eighty, "auth-url: 'http://web.default.svc'",
+		blocks: "closed", ingresses: site("site", "nginx", eighty, "auth-url: 'http://web.default.svc.cluster.local'",
 			"auth-proxy-set-headers: default/headers")},
 	"an invalid range": {ingresses: site("site", "nginx", eighty, "allowlist-source-range: bad"), status: 503,
 		codes: "broken Closed", unseen: "kubeconfig files", migrate: ingress.Closed, blocks: "closed"},
@@ -108,11 +108,13 @@ var clusters = map[string]cluster{
 	"the entrypoint of an image": {ingresses: closedSite, status: 503, codes: "broken Closed", unseen: "kubeconfig files",
 		migrate: ingress.Closed, blocks: "closed", changes: []string{program, "- image: ingress-nginx/controller:v1\n" +
 			"        args: [--configmap=edge/controller"}},
-	"one host and path twice": {ingresses: site("a", "nginx", eighty) + site("site", "nginx", eighty), status: 200,
+	"one host and path twice": {ingresses: site("z", "nginx", eighty) + site("site", "nginx", eighty), status: 200,
 		codes: "note PathTaken", migrate: ingress.Works},
 	"a canary alone": {ingresses: site("site", "nginx", eighty, "canary: 'true'"), status: 404,
 		codes: "note CanaryUnused", migrate: ingress.Differs},
 	"an invalid value": {ingresses: site("site", "nginx", eighty, "proxy-body-size: lots"), status: 200,
+		codes: "note ValueInvalid", migrate: ingress.Works}, // both programs take their default
+	"a value that only minato applies": {ingresses: site("site", "nginx", eighty, "rewrite-target: '/?a=b'"), status: 200,
 		codes: "note ValueInvalid", migrate: ingress.Differs},
 	"a class that nobody serves": {ingresses: site("site", "other", eighty), status: 404, codes: "broken ClassUnserved",
 		unseen: "files", migrate: ingress.Differs},
