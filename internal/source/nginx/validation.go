@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // ingress-nginx validates annotations since 1.12, and refuses many values that nginx could use. minato applies them all
@@ -27,8 +28,10 @@ type validation struct {
 	reaction reaction
 }
 
+// matching compiles its pattern at the first use, because most processes never validate an annotation.
 func matching(pattern string) func(string) bool {
-	return regexp.MustCompile("^(" + pattern + ")$").MatchString
+	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^(" + pattern + ")$") })
+	return func(value string) bool { return compiled().MatchString(value) }
 }
 
 // nameWith accepts the characters of names and paths, and some more.
