@@ -18,7 +18,7 @@ type Choice struct {
 }
 
 // choose takes the backend of the client's login or session, or that of the request's hash, or else any. It is nil
-// when there is none that was not tried.
+// when all have been tried.
 func (c *Choice) choose(all, tried []*Endpoint) *Endpoint {
 	if e := c.loggedIn; e != nil && slices.Contains(all, e) && !slices.Contains(tried, e) {
 		return e

@@ -31,7 +31,7 @@ func (h *host) closeHost(i *model.Ingress) {
 // closeUnruled leaves only error 404 to the paths without a rule.
 func (h *host) closeUnruled() {
 	h.server = nil          // its locations could reach a server
-	if h.unmatched != nil { // nobody may try passwords there
+	if h.unmatched != nil { // its 401 and 404 would reveal whether a password is right
 		h.unmatched.changePolicy(func(p *model.RoutePolicy) { p.Access = nil })
 	}
 }
