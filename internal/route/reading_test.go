@@ -88,6 +88,8 @@ func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 		specific(taken("b", "x Prefix /api api"))
 	withTLS.TLS = []model.IngressTLS{{Hosts: []string{"x"}}}
 	tenant.Name.Namespace, traefik.OtherController = "tenant", true
+	longer := specific(taken("c", "(any) Prefix /admin. tenant"))
+	longer.Name.Namespace = "tenant"
 	certified := func(ca string, i *model.Ingress) *model.Ingress {
 		i.Policy.TLS = &model.TLSPolicy{
 			Clients: &model.ClientAuth{Secret: model.ObjectName{Name: ca}, Mode: model.ClientRequired}}
@@ -103,10 +105,16 @@ func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 			[]*model.Ingress{taken("a", "(any) Prefix / web"), taken("b", "default rest"), tenant}},
 		"the same with expressions": {"/z", "rest", []*model.Ingress{
 			annotate(taken("a", "(any) Prefix / web"), "use-regex", "true"), taken("b", "default rest"), tenant}},
+		"a longer beginning of another namespace": {"/admin.php", "admin", []*model.Ingress{
+			taken("a", "(any) Prefix / web"), onlyFor(specific(taken("b", "(any) Prefix /admin admin")), office), longer}},
+		"a refusal that only ingress-nginx reads": {"/apple", "403", []*model.Ingress{
+			onlyFor(annotate(specific(taken("a1", "(any) Prefix /app web")), server, "add_header X y;"), office),
+			annotate(taken("a2", "(any) Prefix /b web"), server, "return 403;"), tenant}},
 		"the class minato on the host": {"/admin", "403", []*model.Ingress{
 			annotate(taken("a1", root), server, "add_header X y;"), newIngress(t, "c", "x Prefix /c c"),
 			annotate(taken("a2", "x Prefix /b b"), server, "location /admin { deny all; }")}},
-		"an odd rule":                  {"/a%5Cb", "400", []*model.Ingress{taken("a", root), onlyFor(taken("b", `x Prefix /a\b web`), office)}},
+		"an odd rule": {"/a%5Cb", "400",
+			[]*model.Ingress{taken("a", root), onlyFor(taken("b", `x Prefix /a\b web`), office)}},
 		"the class of another program": {"/api-keys", "api", []*model.Ingress{taken("a", root), traefik}},
 	} {
 		if got := answer(t, New(snapshot(c.all...)), "x"+c.path); got != c.want {
@@ -122,13 +130,18 @@ func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 		first, second *model.Ingress
 		closed        bool
 	}{
-		"a list":    {onlyFor(taken("a1", root), office), taken("a2", root), false},
-		"two lists": {onlyFor(taken("a1", root), office), onlyFor(taken("a2", root), "192.0.2.0/24"), true},
+		"a list":       {onlyFor(taken("a1", root), office), taken("a2", root), false},
+		"two lists":    {onlyFor(taken("a1", root), office), onlyFor(taken("a2", root), "192.0.2.0/24"), true},
+		"two Services": {taken("a1", root), taken("a2", "x Prefix / two", "x Prefix /admin two"), true},
 		"a snippet": {annotate(taken("a1", root), server, "deny all;"),
 			annotate(taken("a2", "x Prefix /b web"), server, "add_header X y;"), true},
 	} {
 		c.first.Passthrough = true
-		if r := New(snapshot(c.first, c.second)).Port(443).Passthrough("x"); !r.Restricts() || r.Closed() != c.closed {
+		all := []*model.Ingress{c.first, c.second}
+		if len(c.second.Rules) > 1 {
+			all = append(all, onlyFor(taken("a0", "x Prefix /admin two"), office))
+		}
+		if r := New(snapshot(all...)).Port(443).Passthrough("x"); !r.Restricts() || r.Closed() != c.closed {
 			t.Errorf("ssl-passthrough with %s: got %s", name, r)
 		}
 	}

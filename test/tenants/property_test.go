@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -94,8 +93,8 @@ func compare(before, after *route.Plan, a, b *tenant, compared map[string]int) (
 				parsed, _ := table.ParsePath(path)
 				q := table.Request{Port: port, SNI: host, Host: host, Path: parsed}
 				old, now := before.Lookup(q, table.PlainRequest), after.Lookup(q, table.PlainRequest)
-				if old.Rule == nil || anyHost &&
-					(takesPath(parsed, b.claimOf(now), a.claimOf(old)) || staysForbidden(old.Rule, now.Rule)) {
+				if old.Rule == nil || anyHost && (takesPath(parsed, b.claimOf(now), a.claimOf(old)) ||
+					takesPath(parsed, protectedBeginning(after.Port(port).Host(host), parsed, now.Rule), a.claimOf(old))) {
 					continue
 				}
 				compared[old.Rule.Source.Kind]++
@@ -129,12 +128,17 @@ func (t *tenant) claimOf(found table.Result) *table.Rule {
 	return r
 }
 
-// staysForbidden reports whether one "deny all" gives error 403 in both cases: first in the server-snippet, and then as
-// the access control of a rule.
-func staysForbidden(old, now *table.Rule) bool {
-	everybody := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
-	return old.Policy.Answer != nil && old.Policy.Answer.Status == 403 && now != nil && now.Source == old.Source &&
-		now.Policy.Access != nil && !now.Policy.Access.Any && model.Covers(now.Policy.Access.Deny, everybody)
+// protectedBeginning returns the protected path that has brought a request to the namespace of a stricter rule; nil if
+// there is none.
+func protectedBeginning(h *table.Host, path table.Path, stricter *table.Rule) *table.Rule {
+	if h.OwnReading == nil || stricter == nil {
+		return nil
+	}
+	r := h.OwnReading.Rules.First(path.Match, table.PlainRequest)
+	if r == nil || !r.Restricts() || r.Source.Namespace != stricter.Source.Namespace || !stricter.Covers(r) {
+		return nil
+	}
+	return r
 }
 
 // takesPath reports whether a rule of b comes before one of a by its path.
@@ -199,7 +203,7 @@ func outcomeOf(p *route.Plan, found table.Result) outcome {
 	if r == nil {
 		return outcome{}
 	}
-	if r.Controller != nil && r.Type == model.PathStart { // in a class that was taken over, one path has both types
+	if r.Controller.TakenOver() && r.Type == model.PathStart { // in a class that was taken over, one path has both types
 		r = new(*r)
 		r.Type = model.PathPrefix
 	}

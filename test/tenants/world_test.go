@@ -40,7 +40,7 @@ func (t *tenant) write(apiVersion, kind, name, metadata, rest string) {
 
 var (
 	hosts = []string{"", "", "", "x.test", "y.test", "*.test", "*.corp.test", "sso.corp.test", "web.a.svc"}
-	paths = []string{"/", "/app", "/app/", "/app/v1", "/b", "/(.*)", "/b(/|$)(.*)"}
+	paths = []string{"/", "/app", "/app/", "/appl", "/app/v1", "/b", "/(.*)", "/b(/|$)(.*)"}
 
 	annotations = []string{
 		"use-regex: 'true'", "rewrite-target: /new/$1", "app-root: /app", "force-ssl-redirect: 'true'",

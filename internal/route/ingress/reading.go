@@ -138,7 +138,7 @@ func (r *report) addOwnReading(h, own *table.Host) {
 	}
 	r.protectPassthrough(h, own)
 	for _, rule := range own.Rules.All() {
-		if !rule.Restricts() && !rule.Policy.Snippet.Runs() && rule.Server == nil {
+		if !mayRefuse(rule) {
 			continue
 		}
 		h.OwnReading = own
@@ -156,17 +156,27 @@ func (r *report) addOwnReading(h, own *table.Host) {
 	}
 }
 
+func mayRefuse(r *table.Rule) bool {
+	return r.Restricts() || r.Policy.Snippet.Runs() || r.Server != nil
+}
+
 // protectPassthrough decides about ssl-passthrough once, because its connections have no requests to compare.
 func (r *report) protectPassthrough(h, own *table.Host) {
 	a, b := h.Passthrough, own.Passthrough
-	switch {
-	case a == nil || b != nil && a.Covers(b):
+	if a == nil {
 		return
-	case b == nil || b.Covers(a):
+	}
+	// Each rule has only the protection of its own Service. So with two Services, the readings cannot be compared.
+	alike := b == nil || a.Pool().Service == b.Pool().Service ||
+		!slices.ContainsFunc(slices.Concat(h.Rules.All(), own.Rules.All()), mayRefuse)
+	switch {
+	case alike && b != nil && a.Covers(b):
+		return
+	case alike && (b == nil || b.Covers(a)):
 		h.Passthrough = b
 	default:
 		closed := *a
-		closed.ClosedBecause = "TLS connections are closed, because " + b.Source.String() + " has another protection for /"
+		closed.ClosedBecause = "TLS connections are closed, because " + b.Source.String() + " has another rule for /"
 		h.Passthrough = &closed
 	}
 	r.note(a.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of other Ingresses "+

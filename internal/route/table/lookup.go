@@ -39,8 +39,9 @@ type Result struct {
 	Unmatched *Rule          // of the host; counts only without a Rule
 	Security  *model.HostTLS // of the host, also without a Rule; may be nil
 
-	hasOwnReading bool // the host has OwnReading
-	hasTLS        bool // the namespace of Rule has TLS for its host, or for a more specific one with the same name
+	part          string // the Owner of the part that has decided; empty if the host has no Parts
+	hasOwnReading bool   // the host has OwnReading
+	hasTLS        bool   // the namespace of Rule has TLS for its host, or for a more specific one with the same name
 }
 
 // RedirectsToHTTPS reports whether the request is redirected if the client has used plain HTTP.
@@ -65,16 +66,14 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if p.TLS && (l.TakesStreams() || q.SNI != q.Host && p.Listener(q.SNI) != l) {
 		return Result{Misdirected: true}
 	}
-	found := l.match(&q, q.Path.Match, false, value)
+	found := l.match(&q, q.Path.Match, ruleSet{}, value)
 	if p.answersProbe(q, found.Rule) {
 		return Result{Rule: p.Health}
 	}
 	hasOwnReading := found.hasOwnReading
-	ok := l.tryOtherReadings(&found, &q, false, value)
+	ok := l.tryOtherReadings(&found, &q, ruleSet{}, value)
 	if ok && hasOwnReading && cmp.Or(found.Rule, p.Fallback) != nil {
-		own := l.match(&q, q.Path.Match, true, value)
-		l.tryOtherReadings(&own, &q, true, value) // a refusal is the strictest result
-		ok = found.tighten(own)
+		ok = l.tryOwnReading(&found, &q, value)
 	}
 	if !ok {
 		return found
@@ -82,8 +81,8 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if found.Rule == nil {
 		if found.Rule = p.Fallback; p.Fallback.runs() && found.Snippets == nil {
 			alone := Listener{Hosts: Hosts[*Host]{}.With(Pattern{}, &Host{Rules: NewRules(p.Fallback)})}
-			ran := alone.match(&q, q.Path.Match, false, value)
-			alone.tryOtherReadings(&ran, &q, false, value)
+			ran := alone.match(&q, q.Path.Match, ruleSet{}, value)
+			alone.tryOtherReadings(&ran, &q, ruleSet{}, value)
 			found.Snippets, found.Rule = p.Fallback, ran.Rule
 		}
 	}
@@ -93,11 +92,34 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	return found
 }
 
+// ruleSet says which rules of a host a look-up uses.
+type ruleSet struct {
+	ownReading bool
+	part       string // the Owner of one of its Parts; empty: the path chooses
+}
+
+// tryOwnReading adds the protection of the host's OwnReading to a result. It returns false if the request is refused as
+// ambiguous.
+func (l *Listener) tryOwnReading(found *Result, q *Request, value Variables) bool {
+	lookUp := func(in ruleSet) Result {
+		other := l.match(q, q.Path.Match, in, value)
+		l.tryOtherReadings(&other, q, in, value) // a refusal is the strictest result
+		return other
+	}
+	first, own := found.part, lookUp(ruleSet{ownReading: true})
+	if ok := found.tighten(own); !ok || first == own.part {
+		return ok
+	}
+	// The readings have chosen two namespaces. The one that gets the request decides by both, as if it were alone.
+	*found = lookUp(ruleSet{part: found.part})
+	return found.tighten(lookUp(ruleSet{ownReading: true, part: found.part}))
+}
+
 // tryOtherReadings adds the protection of the other readings of a request to a result. It returns false if the request
 // is refused as ambiguous.
-func (l *Listener) tryOtherReadings(found *Result, q *Request, ownReading bool, value Variables) bool {
+func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value Variables) bool {
 	withTarget := func(path, target string) Result {
-		return l.match(q, path, ownReading, func(name string) string {
+		return l.match(q, path, in, func(name string) string {
 			if name == "request_uri" {
 				return target
 			}
@@ -109,7 +131,7 @@ func (l *Listener) tryOtherReadings(found *Result, q *Request, ownReading bool, 
 		found.tighten(withTarget(q.Path.Match, value(RawTarget)))
 	}
 	for _, reading := range q.Path.Others {
-		other := l.match(q, reading, ownReading, value)
+		other := l.match(q, reading, in, value)
 		if !q.Path.Odd && !found.tighten(other) || q.Path.Odd && !found.confirm(other) {
 			return false
 		}
@@ -138,20 +160,26 @@ func (p *Port) answersProbe(q Request, r *Rule) bool {
 func (l *Listener) TakesStreams() bool { return l.Of != nil && l.Of.Protocol == model.ListenTLS }
 
 // match finds the rule for one reading of a path.
-func (l *Listener) match(q *Request, path string, ownReading bool, value Variables) (found Result) {
+func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (found Result) {
 	var room [3]*TLS // of the name, its wildcard and every name
 	secured := room[:0]
 	l.Hosts.find(q.Host, func(h *Host) bool {
 		if h.TLS != nil {
 			secured = append(secured, h.TLS)
 		}
-		if found.hasOwnReading = h.OwnReading != nil; found.hasOwnReading && ownReading {
+		if found.hasOwnReading = h.OwnReading != nil; found.hasOwnReading && in.ownReading {
 			h = h.OwnReading
 		}
-		if h.Parts != nil && q.Path.Odd {
-			h = h.partFor(path, value)
-		} else if h.Parts != nil {
-			h = h.partFor(q.Path.Match, value)
+		if h.Parts != nil {
+			switch n := slices.IndexFunc(h.Parts, func(part *Host) bool { return part.Owner == in.part }); {
+			case n >= 0:
+				h = h.Parts[n]
+			case q.Path.Odd:
+				h = h.partFor(path, value)
+			default:
+				h = h.partFor(q.Path.Match, value)
+			}
+			found.part = h.Owner
 		}
 		found.Rule = h.Rules.First(path, value)
 		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.For(h.Owner) != nil })
