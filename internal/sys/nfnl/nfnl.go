@@ -92,6 +92,10 @@ const (
 	PriorityDNAT   int32 = -100
 	PriorityFilter int32 = 0
 	PrioritySNAT   int32 = 100
+
+	// PriorityServices is where minato translates the destinations of Services. In a tie with iptables, the program
+	// that started last would win.
+	PriorityServices = PriorityDNAT - 1
 )
 
 // Chain is an nftables chain. With a Type ("nat", "filter", "route"), it is a base chain at Hook.

@@ -73,8 +73,8 @@ func (r Table) Chains() []nfnl.Chain {
 	return []nfnl.Chain{
 		plain(chainReject), plain(chainDrop), plain(chainRefused), plain(chainDropped), plain(chainVIP), plain(chainSource),
 		plain(chainFrontend), plain(chainOwn),
-		base(chainPrerouting, "nat", nfnl.Prerouting, nfnl.PriorityDNAT),
-		base(chainOutput, "nat", nfnl.Output, nfnl.PriorityDNAT),
+		base(chainPrerouting, "nat", nfnl.Prerouting, nfnl.PriorityServices),
+		base(chainOutput, "nat", nfnl.Output, nfnl.PriorityServices),
 		base(chainForward, "filter", nfnl.Forward, nfnl.PriorityFilter),
 		base(chainPostrouting, "nat", nfnl.Postrouting, nfnl.PrioritySNAT),
 	}

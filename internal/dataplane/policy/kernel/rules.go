@@ -168,7 +168,7 @@ func (l layout) chains() []chain {
 			at("filter", nfnl.Input, nfnl.PriorityFilter+1),
 		// Port 53 may be redirected to another one.
 		l.chain("dns", notToDNS, known, judge(netpol.Egress)).
-			at("filter", nfnl.Prerouting, nfnl.PriorityDNAT-2),
+			at("filter", nfnl.Prerouting, nfnl.PriorityServices-2),
 		// The node reaches its own pods freely, but its proxy does not. So the proxy gets an address of its own.
 		l.chain("proxy-source", slices.Concat(
 			masked(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), nfnl.Number(markBits), nfnl.Equal, nfnl.Number(proxyMark)),
