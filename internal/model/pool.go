@@ -183,6 +183,8 @@ type LoadBalancing struct {
 	Networks []netip.Prefix        // of the nodes' network interfaces, if known
 	Taken    map[netip.Addr]string // addresses in Networks that other machines use, with a description of each machine
 	Links    *NodeLinks            // of the node that allocates addresses, where Networks are not known; may be nil
+	// APIAddrs lead to the Kubernetes API, such as controlPlaneEndpoint. Only a Service that asks for one gets it.
+	APIAddrs []netip.Addr
 }
 
 // Speaks reports whether the BGP sessions of a node are minato's.

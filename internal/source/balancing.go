@@ -127,7 +127,7 @@ func (w *world) commitLoadBalancing(e *model.Edit, namespaces, nodes bool) {
 	}
 	l := &model.LoadBalancing{Networks: w.LoadBalancing.Networks, Taken: w.LoadBalancing.Taken,
 		Links: w.LoadBalancing.Links, Class: w.LoadBalancing.Class, Peers: w.custom.bgp.joined,
-		Advice: w.LoadBalancing.Advice, Elsewhere: w.elsewhere()}
+		Advice: w.LoadBalancing.Advice, Elsewhere: w.elsewhere(), APIAddrs: w.APIAddrs}
 	if l.Elsewhere != "" {
 		l.TakenOver = w.ownSpeakers
 	}

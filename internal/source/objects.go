@@ -47,7 +47,8 @@ type Batch struct {
 	LoadBalancing LoadBalancerDefaults
 
 	// OneNode says that Nodes has only the agent's own. Any address may then be that of another node.
-	OneNode bool
+	OneNode  bool
+	APIAddrs []netip.Addr // see model.LoadBalancing
 
 	api      []netip.AddrPort // addresses at which agents reach the API
 	reserved bool             // the addresses in api are reserved

@@ -13,6 +13,7 @@ type machines struct {
 	nodes    map[netip.Addr]int // how many nodes have the address
 	families map[bool]int       // the sum of these numbers, by Is6
 	policy   []netip.Addr
+	api      []netip.Addr         // see Batch.APIAddrs
 	unknown  bool                 // see Batch.OneNode
 	pools    *model.LoadBalancing // nil while they are not known
 
@@ -119,14 +120,20 @@ func (w *world) systemClaims() map[claim]string {
 // reserveSystem updates the reserved addresses after a change of nodes, of the API's endpoints, or of the Services that
 // ask for system ports.
 func (w *world) reserveSystem() {
-	if m := &w.machines; m.unknown != w.OneNode || !slices.Equal(m.policy, w.Policy.Machines) {
-		m.unknown, m.policy = w.OneNode, w.Policy.Machines
+	if m := &w.machines; w.machinesChanged() {
+		m.unknown, m.policy, m.api = w.OneNode, w.Policy.Machines, w.APIAddrs
 		for at := range m.balancers {
 			w.touchBalancers(at)
 		}
 	}
 	w.claims.reserve(w.systemClaims())
 	w.reserved = true
+}
+
+// machinesChanged reports whether the Batch has other settings about machines than those in force.
+func (w *world) machinesChanged() bool {
+	m := &w.machines
+	return m.unknown != w.OneNode || !slices.Equal(m.policy, w.Policy.Machines) || !slices.Equal(m.api, w.APIAddrs)
 }
 
 // have reports whether an address may be a machine's own. The unspecified address stands for all of its family.
@@ -142,7 +149,8 @@ func (m *machines) have(a netip.Addr) bool {
 func (m *machines) mark(s *model.Service, all []model.Frontend) []model.Frontend {
 	marked := func(f model.Frontend) model.Frontend {
 		if f.Kind == model.LoadBalancer {
-			f.Machine, f.Foreign = m.have(f.Addr.Addr()), fromElsewhere(s) && m.pools.Pool(f.Addr.Addr()) == nil
+			at := f.Addr.Addr()
+			f.Machine, f.Foreign = m.have(at) || slices.Contains(m.api, at), fromElsewhere(s) && m.pools.Pool(at) == nil
 		}
 		return f
 	}

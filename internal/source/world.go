@@ -62,7 +62,7 @@ func (w *world) commit(e *model.Edit) {
 	moved := w.commitNodes(e)
 	changed := map[*record]struct{}{}
 	w.joinServices(changed)
-	if w.joinSlices(changed) || moved || !w.reserved || w.OneNode != w.machines.unknown {
+	if w.joinSlices(changed) || moved || !w.reserved || w.machinesChanged() {
 		w.reserveSystem()
 	}
 	w.commitServices(e, changed)

@@ -200,6 +200,11 @@ func (a *allocator) giveAny(r *request, f *family) {
 		}
 	}
 	f.problem = a.exhausted(r.svc, f.ipv6)
+	for _, addr := range a.l.APIAddrs {
+		if pool := a.l.Pool(addr); pool != nil && eligible(pool, r.svc) && a.onRequest(addr, pool) && a.unfit(addr, pool) == "" {
+			f.problem += fmt.Sprintf(". %s leads to the Kubernetes API, so it is given only on request", addr)
+		}
+	}
 }
 
 func eligible(p *model.Pool, s *model.Service) bool {
@@ -213,7 +218,7 @@ func (a *allocator) giveShared(r *request, f *family) bool {
 	for _, addr := range a.shared[r.svc.LoadBalancer.Sharing] {
 		pool := a.l.Pool(addr)
 		if addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool) == "" &&
-			(!best.IsValid() || addr.Less(best)) {
+			!a.onRequest(addr, pool) && (!best.IsValid() || addr.Less(best)) {
 			best = addr
 		}
 	}
@@ -246,6 +251,13 @@ func (a *allocator) unfit(addr netip.Addr, p *model.Pool) string {
 		return fmt.Sprintf("%q is in the pod range of node %s; remove that range from pool %q", addr, a.pods[pods], p.Name)
 	}
 	return ""
+}
+
+// onRequest reports whether only a Service that names an address gets it. To name a pool with this single address
+// counts as the same.
+func (a *allocator) onRequest(addr netip.Addr, p *model.Pool) bool {
+	return slices.Contains(a.l.APIAddrs, addr) &&
+		(p.AutoAssign || !slices.Equal(p.Ranges, []model.AddrRange{{First: addr, Last: addr}}))
 }
 
 // podRange finds the range of pods that has an address of a pool.

@@ -112,6 +112,30 @@ func given(p *ipam.Plan) (all []string) {
 	return all
 }
 
+func TestTheAddressOfTheAPIIsGivenOnlyOnRequest(t *testing.T) {
+	const api, next = "192.0.2.200", "192.0.2.201"
+	wide, single := pool("one", api, next), pool("one", api, api)
+	single.AutoAssign = false
+	for name, c := range map[string]struct {
+		pool     model.Pool
+		services []*model.Service
+		want     []string
+	}{
+		"unasked":   {wide, []*model.Service{balancer("a"), balancer("b")}, []string{"a " + next, "b "}},
+		"asked for": {wide, []*model.Service{balancer("a", asks(api))}, []string{"a " + api}},
+		"kept, but not shared": {wide, []*model.Service{balancer("a", has(api), shares("k")),
+			balancer("b", shares("k"), port(81))}, []string{"a " + api, "b " + next}},
+		"a named pool":      {wide, []*model.Service{balancer("a", asksPool("one"))}, []string{"a " + next}},
+		"a pool of its own": {single, []*model.Service{balancer("a", asksPool("one"))}, []string{"a " + api}},
+	} {
+		l := pools(c.pool)
+		l.APIAddrs = addrs(api)
+		if got := given(ipam.Allocate(snapshot(l, c.services...), nil)); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
 func TestWhoGetsWhat(t *testing.T) {
 	for _, tt := range []struct {
 		name     string

@@ -155,7 +155,12 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	if err != nil {
 		return err
 	}
-	w.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, w.builder, kinds) })
+	w.Run("source", func(ctx context.Context) error {
+		if kinds.LoadBalancing {
+			return (&kube.APIAddrs{Client: client, Builder: w.builder, More: w.APIServers}).Run(ctx, kinds)
+		}
+		return kube.Run(ctx, client, w.builder, kinds)
+	})
 	w.pod.Start(w.Run, w.Serve)
 	w.Run("revisions", func(ctx context.Context) error { return w.api.Board.Follow(ctx, w.builder) })
 	process.Node, process.Ready = w.pod.Node(), w.pod.Ready

@@ -3,11 +3,18 @@ package kube
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"net"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
+	"time"
+
+	"minato/internal/source"
+	"minato/internal/sys/wake"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/client-go/kubernetes"
@@ -16,8 +23,8 @@ import (
 )
 
 // APINames returns the hosts with ports by which kube-proxy and kubeadm reach the API. They usually stay when the API
-// servers get other addresses. Files that are missing or broken have none.
-func APINames(ctx context.Context, client kubernetes.Interface) ([]string, error) {
+// servers get other addresses. Files that are missing or broken have none. With an error, some may be missing.
+func APINames(ctx context.Context, client kubernetes.Interface) (_ []string, failure error) {
 	names := map[string]bool{}
 	add := func(server, port string) {
 		if u, err := url.Parse(server); err == nil && u.Hostname() != "" {
@@ -27,7 +34,7 @@ func APINames(ctx context.Context, client kubernetes.Interface) ([]string, error
 	for _, name := range []string{"kube-proxy", "kubeadm-config"} {
 		files, err := systemConfigMap(ctx, client, name)
 		if err != nil && !apierrors.IsNotFound(err) {
-			return nil, err
+			failure = err
 		}
 		for key, text := range files {
 			var kubeadm struct{ ControlPlaneEndpoint string }
@@ -41,5 +48,70 @@ func APINames(ctx context.Context, client kubernetes.Interface) ([]string, error
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(names)), nil
+	return slices.Sorted(maps.Keys(names)), failure
+}
+
+// APIAddrs tells a Builder the addresses behind APINames. keepalived or kube-vip often has one inside a pool.
+type APIAddrs struct {
+	Client  kubernetes.Interface
+	Builder *source.Builder
+	More    []string // hosts with ports that the administrator has named
+
+	known  map[string][]netip.Addr // by host; they stay if a look-up fails
+	failed bool
+}
+
+// Run is the function Run, with addresses that are known before the first Service can get one.
+func (a *APIAddrs) Run(ctx context.Context, kinds Kinds) error {
+	var unreachable *url.Error
+	for errors.As(a.read(ctx), &unreachable) {
+		if wake.Sleep(ctx, time.Second) != nil {
+			return nil
+		}
+	}
+	var following sync.WaitGroup
+	defer following.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	following.Go(func() {
+		const rarely = 10 * time.Minute
+		for pause := 5 * time.Second; ; pause = min(2*pause, rarely) {
+			if !a.failed {
+				pause = rarely
+			}
+			if wake.Sleep(ctx, pause) != nil {
+				return
+			}
+			_ = a.read(ctx) // it sets failed
+		}
+	})
+	return Run(ctx, a.Client, a.Builder, kinds)
+}
+
+// read returns only the errors of the API.
+func (a *APIAddrs) read(ctx context.Context) error {
+	names, err := APINames(AsOptional(ctx), a.Client)
+	known := map[string][]netip.Addr{}
+	if a.failed = err != nil; a.failed {
+		maps.Copy(known, a.known)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // the resolver may be behind a Service
+	defer cancel()
+	for _, name := range slices.Concat(names, a.More) {
+		host, _, _ := net.SplitHostPort(name)
+		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		if known[host] = addrs; err != nil {
+			known[host], a.failed = a.known[host], true
+		}
+	}
+	var all []netip.Addr
+	for _, addrs := range known {
+		for _, addr := range addrs {
+			all = append(all, addr.Unmap())
+		}
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	a.known = known
+	a.Builder.Update(func(b *source.Batch) { b.APIAddrs = slices.Compact(all) })
+	return err
 }

@@ -105,6 +105,7 @@ func (k *Keeper) fill(ctx context.Context, o *corev1.Secret, s *model.Snapshot) 
 		names, err := kube.APINames(ctx, k.Client)
 		if err != nil {
 			k.Log.Warn("cannot read the name by which kube-proxy reaches the API", "error", err)
+			names = nil
 		}
 		found[apiNames], k.namesAt = strings.Join(names, "\n"), time.Now()
 	}
