@@ -162,8 +162,8 @@ type Frontend struct {
 	Protocol Protocol
 	Kind     FrontendKind
 	PortName string // joins the frontend to its backends
-	// Machine says that a node, or the host of the nodes, uses this load balancer address itself. Ports that the
-	// Service does not have then belong to that machine.
+	// Machine says that a node, the host of the nodes or the API uses this load balancer address itself. Ports that
+	// the Service does not have then belong to that machine.
 	Machine bool
 	// Foreign says that another program has given this load balancer address, and may use its other ports.
 	Foreign bool
@@ -400,6 +400,7 @@ func (n *Node) IsLocal(addr netip.Addr) bool {
 type Peer struct {
 	NodeName string
 	State    PeerState
+	Links    *LANLinks // nil unless one of them is down, and all agents know that
 }
 
 // PeerState says whether an agent may announce addresses.

@@ -9,8 +9,8 @@ import (
 
 func TestSilentNodesAreThoseThatAnAgentNoLongerHears(t *testing.T) {
 	peers := func(here PeerState) []Peer {
-		return []Peer{{"cut", PeerCutOff}, {"dead", PeerSilent}, {"here", here}, {"late", PeerSilent}, {"new", PeerNew},
-			{"without agent", PeerStopped}}
+		return []Peer{{"cut", PeerCutOff, nil}, {"dead", PeerSilent, nil}, {"here", here, nil}, {"late", PeerSilent, nil},
+			{"new", PeerNew, nil}, {"without agent", PeerStopped, nil}}
 	}
 	if got := SilentNodes("here", peers(PeerFit)); !slices.Equal(got, []string{"dead", "late"}) {
 		t.Errorf("silent are %v", got)

@@ -85,11 +85,7 @@ func newInstallation(t *testing.T, nodes int) *installation {
 		&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
 			Data: map[string]string{"config": "address-pools: [{name: all, protocol: layer2, addresses: [172.30.0.192/27]}]"}},
 		endpointSlice("web", 8080, lanAddr(backend)),
-		&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"},
-			Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "10.96.0.1",
-				Ports: []corev1.ServicePort{{Port: 80, NodePort: 30080}}},
-			Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{
-				Ingress: []corev1.LoadBalancerIngress{{IP: lanAddr(200)}}}}})
+		balancerAt(lanAddr(200)))
 	return c
 }
 

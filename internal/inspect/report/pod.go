@@ -65,8 +65,9 @@ func (p *Pod) Faults() []Problem {
 
 // Heartbeat is what an agent hears of the agent of a node, which may be its own.
 type Heartbeat struct {
-	Node  string `json:"node"`
-	State string `json:"state"`
+	Node  string          `json:"node"`
+	State string          `json:"state"`
+	Links *model.LANLinks `json:"links,omitempty"` // see model.Peer
 }
 
 // The states of a Heartbeat.
@@ -84,7 +85,7 @@ var peerStates = [...]string{model.PeerFit: Heard, model.PeerNew: New, model.Pee
 // Heartbeats converts the peers of a snapshot.
 func Heartbeats(peers []model.Peer) (all []Heartbeat) {
 	for _, p := range peers {
-		all = append(all, Heartbeat{p.NodeName, peerStates[p.State]})
+		all = append(all, Heartbeat{p.NodeName, peerStates[p.State], p.Links})
 	}
 	return all
 }
@@ -93,7 +94,7 @@ func Heartbeats(peers []model.Peer) (all []Heartbeat) {
 func Peers(heartbeats []Heartbeat) (all []model.Peer) {
 	for _, h := range heartbeats {
 		if i := slices.Index(peerStates[:], h.State); i >= 0 {
-			all = append(all, model.Peer{NodeName: h.Node, State: model.PeerState(i)})
+			all = append(all, model.Peer{NodeName: h.Node, State: model.PeerState(i), Links: h.Links})
 		}
 	}
 	return all

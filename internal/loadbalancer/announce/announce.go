@@ -47,6 +47,7 @@ const (
 	NotRouted                         // no BGPAdvertisement of the address selects the node
 	NoPeer                            // the node has no session with a peer that should get the address
 	NoNetwork                         // the node has the condition NetworkUnavailable
+	NoCarrier                         // the links on which the node would announce the address are down
 )
 
 var reasons = [...]string{
@@ -72,6 +73,7 @@ var reasons = [...]string{
 	NotRouted:       "no BGPAdvertisement selects the node",
 	NoPeer:          "the node has no BGPPeer for this address and its IP family",
 	NoNetwork:       "node condition NetworkUnavailable",
+	NoCarrier:       "its link for this address has no carrier",
 }
 
 func (r Reason) String() string { return reasons[r] }

@@ -31,6 +31,7 @@ type candidate struct {
 	unfit Reason
 	// onlyExcluded says that nothing but its label keeps it from announcing.
 	onlyExcluded bool
+	links        *model.LANLinks // see model.Peer
 }
 
 // reluctant reports whether the node announces only if no other node can. After a pause of the whole machine, all are
@@ -42,11 +43,10 @@ func (c candidate) reluctant() bool { return c.unfit == NodeNew || c.unfit == No
 // An agent that is heard is alive, even if its pod is not ready yet, and agents that do not read the agents' Service
 // expect it to announce. An agent that hears only itself knows that the others do not hear it.
 func (c cluster) judge(n *model.Node) candidate {
-	state, heard := model.PeerFit, false
+	judged, state, heard := candidate{Node: n}, model.PeerFit, false
 	if i := slices.IndexFunc(c.Peers, func(p model.Peer) bool { return p.NodeName == n.Name }); i >= 0 {
-		state, heard = c.Peers[i].State, len(c.Peers) > 1
+		judged.links, state, heard = c.Peers[i].Links, c.Peers[i].State, len(c.Peers) > 1
 	}
-	judged := candidate{Node: n}
 	switch {
 	case !n.Ready:
 		judged.unfit = NodeUnready

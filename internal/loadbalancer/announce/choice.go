@@ -27,14 +27,16 @@ type choice struct {
 // score orders the nodes for one address. The lowest one wins.
 type score struct {
 	node string
-	rank rank
+	// unplugged nodes come last. If one is chosen all the same, its agent reports the link.
+	unplugged bool
+	rank      rank
 	permission
 	weight [sha256.Size]byte
 }
 
 func (s score) compare(o score) int {
-	return cmp.Or(cmp.Compare(s.rank, o.rank), cmp.Compare(o.preference, s.preference),
-		bytes.Compare(s.weight[:], o.weight[:]))
+	return cmp.Or(model.CompareBool(s.unplugged, o.unplugged), cmp.Compare(s.rank, o.rank),
+		cmp.Compare(o.preference, s.preference), bytes.Compare(s.weight[:], o.weight[:]))
 }
 
 // beats reports whether s is better than o, which may be zero.
@@ -54,6 +56,7 @@ func (c *choice) score(n candidate) (score, Reason) {
 	case reluctant:
 		s.rank = readyReluctant
 	}
+	s.unplugged = n.links.Unplugged(c.addr, s.interfaces) != ""
 	var text [128]byte
 	s.weight = sha256.Sum256(append(append(text[:0], n.Name...), c.suffix...))
 	return s, 0
@@ -76,6 +79,8 @@ func (c *choice) reason(in cluster, n *model.Node) (r rank, why Reason, can bool
 	switch s, can = c.withEndpoints(s, n); {
 	case !can:
 		return 0, NoLocal, false
+	case s.unplugged && n.Name != c.best.node:
+		return s.rank, NoCarrier, true
 	case s.rank == c.best.rank:
 		return s.rank, NotChosen, true
 	case s.rank >= onlyShares && c.best.rank < onlyShares:

@@ -10,9 +10,11 @@ import (
 
 	"minato/internal/apply"
 	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/statuswriter/silent"
+	"minato/internal/sys/netns"
 )
 
 // mostHeartbeats is how many nodes a cluster can have with heartbeats, because each agent sends them to all others.
@@ -62,6 +64,11 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 		}})
 	a.Run("silent nodes", publisher.Run)
 	a.Run("peers", view.Run)
+	if a.Components.LoadBalancer {
+		a.Run("links", func(ctx context.Context) error {
+			return lan.WatchLinks(ctx, netns.NS{}, self.Addrs, func(all []lan.Link) { a.heartbeat.SetLinks(lan.States(all)) })
+		})
+	}
 	a.Serve("heartbeats", func(ctx context.Context) error { // until the next agent on this node sends its own
 		a.state.await(ctx) // until then, the closed port tells other agents that this one cannot announce anything
 		if err := a.heartbeat.Run(ctx); err != nil {

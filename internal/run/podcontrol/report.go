@@ -3,6 +3,7 @@ package podcontrol
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -66,6 +67,7 @@ func (p *Process) report() report.Pod {
 	}
 	if p.Heartbeats != nil && p.Heartbeats() {
 		r.SendsHeartbeats, r.Heartbeats = true, report.Heartbeats(s.Peers)
+		r.Warnings = append(r.Warnings, unpluggedPools(s, p.Node.Name())...)
 	}
 	r.Addresses, r.Sessions = p.addresses(), p.Board.Sessions()
 	if r.Leader && r.Does(report.LoadBalancer) {
@@ -73,6 +75,23 @@ func (p *Process) report() report.Pod {
 		r.Addresses, r.Allocation = report.WithPlan(r.Addresses, plan), report.AllocationOf(s, plan)
 	}
 	return r
+}
+
+// unpluggedPools names the links whose loss has moved the addresses of a pool away from a node.
+func unpluggedPools(s *model.Snapshot, node string) (all []report.Problem) {
+	i := slices.IndexFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node })
+	if i < 0 || s.LoadBalancing == nil {
+		return nil
+	}
+	for _, pool := range s.LoadBalancing.Pools {
+		for _, r := range pool.Ranges {
+			if link := s.Peers[i].Links.Unplugged(r.First, nil); link != "" {
+				all = append(all, report.Problem{Node: node, Part: "link " + link,
+					Error: fmt.Sprintf("no carrier, so the node cannot announce %s of pool %q", r, pool.Name)})
+			}
+		}
+	}
+	return all
 }
 
 // waitsForKubeProxy reports whether a component fails as expected between the installation and the switch: kube-proxy

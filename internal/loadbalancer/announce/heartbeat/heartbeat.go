@@ -31,6 +31,9 @@
 //	1 to 253 name of the sender
 //	32       HMAC-SHA256 of everything before it, with the key that all agents share
 //
+// While a link of the sender is down, the version is 3, and a zero byte and model.LANLinks as JSON follow the name.
+// Older agents would discard such a message. So only those get it whose own numbers have the highest bit set.
+//
 // A message is accepted if it comes from the address and port of the member that it names, has the right signature, and
 // is new: it echoes the receiver's session, and its number is greater than the last one. So a recorded message is
 // worthless after either side has restarted, and no clocks are compared. A signed message with another echo is answered
@@ -111,8 +114,12 @@ type Heartbeat struct {
 	hearing  hearing
 	reported Membership
 	paused   bool
-	sent     uint64 // messages
+	sent     uint64 // number of the last message
 	guards   map[string]*replayGuard
+
+	links      ownLinks
+	sentLinks  linkReport // zero unless all agents read links
+	heardLinks map[string]linkReport
 }
 
 // New makes a Heartbeat. It sends nothing before Run.
@@ -121,7 +128,7 @@ func New(cfg Config) *Heartbeat {
 	rand.Read(session[:]) // never fails
 	return &Heartbeat{
 		cfg: cfg, session: binary.BigEndian.Uint64(session[:]), signer: newSigner(cfg.Key),
-		guards: map[string]*replayGuard{}, now: time.Now,
+		guards: map[string]*replayGuard{}, now: time.Now, sent: firstNumber, heardLinks: map[string]linkReport{},
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "minato_heartbeats_refused_total",
 			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, or as stale (a few after each start)."},
 			[]string{"reason"}),
@@ -210,6 +217,7 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 		}
 	}
 	now := h.hearing.judge(h.now(), to)
+	h.addLinks(now.Peers)
 	changed := !slices.Equal(now.Peers, h.reported.Peers) || now.Connected != h.reported.Connected ||
 		now.Doubtful != h.reported.Doubtful
 	h.reported = now
@@ -223,19 +231,22 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	for _, m := range to {
 		if m.Name != h.cfg.Self.Name && m.Addr.IsValid() {
 			h.mu.Lock()
-			echo := h.guard(m.Name).session
+			last := *h.guard(m.Name)
 			h.mu.Unlock()
-			h.send(out, m.Addr, echo)
+			h.send(out, m.Addr, last.session, readsLinks(last.number))
 		}
 	}
 }
 
 // send sends a message to the agent whose session is echo. An agent out of reach hears nothing, so errors do not
 // matter.
-func (h *Heartbeat) send(conn sender, to netip.Addr, echo uint64) {
+func (h *Heartbeat) send(conn sender, to netip.Addr, echo uint64, links bool) {
 	h.mu.Lock()
 	h.sent++
 	m := message{state: h.hearing.own, session: h.session, echo: echo, number: h.sent, name: h.cfg.Self.Name}
+	if links {
+		m.links = h.sentLinks.text
+	}
 	h.mu.Unlock()
 	packet, at := m.seal(h.signer), netip.AddrPortFrom(to, Port)
 	if _, err := conn.WriteToUDPAddrPort(packet, at); err != nil { // maybe about an earlier packet to another agent
@@ -283,13 +294,14 @@ func (h *Heartbeat) receive(conn sender, packet []byte, from netip.AddrPort) (re
 	heard := !paused && known && h.guard(m.name).accept(m)
 	if heard {
 		h.hearing.hear(m.name, m.state, h.now())
+		h.heardLinks[m.name] = h.heardLinks[m.name].update(m.links)
 	}
 	h.mu.Unlock()
 	if paused || heard {
 		return ""
 	}
 	if !known {
-		h.send(conn, from.Addr().Unmap(), m.session)
+		h.send(conn, from.Addr().Unmap(), m.session, readsLinks(m.number))
 	}
 	return "stale"
 }

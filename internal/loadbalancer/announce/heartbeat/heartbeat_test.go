@@ -244,8 +244,8 @@ func TestAnAgentOutOfReachCostsOthersNoHeartbeat(t *testing.T) {
 	}
 	h := New(Config{Self: all[0], Key: key})
 	for range 3 {
-		h.send(from, netip.MustParseAddr("198.51.100.1"), 0)
-		h.send(from, all[1].Addr, 0)
+		h.send(from, netip.MustParseAddr("198.51.100.1"), 0, false)
+		h.send(from, all[1].Addr, 0, false)
 		if err := to.SetReadDeadline(time.Now().Add(wait)); err != nil {
 			t.Fatal(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash"
+	"strings"
 	"sync"
 
 	"minato/internal/model"
@@ -17,30 +18,41 @@ type message struct {
 	echo    uint64 // session of the receiver, as the sender knows it; 0: unknown
 	number  uint64
 	name    string
+	links   string // see linkReport
 }
 
 const (
-	magic      = "mnto"
-	version    = 2
-	header     = len(magic) + 2 + 3*8
-	maxMessage = header + 253 + sha256.Size // the longest name of a Node
+	magic       = "mnto"
+	version     = 2
+	withLinks   = 3 // the version of a message that has links
+	header      = len(magic) + 2 + 3*8
+	maxName     = 253 // of a Node
+	maxMessage  = header + maxName + 1 + maxLinks + sha256.Size
+	firstNumber = 1 << 63 // agents that know only version 2 count from 0
 )
+
+// readsLinks reports whether the sender of the message with a number understands version 3.
+func readsLinks(number uint64) bool { return number >= firstNumber }
 
 // seal encodes a message and signs it.
 func (m message) seal(s *signer) []byte {
-	b := make([]byte, 0, header+len(m.name)+sha256.Size)
+	b := make([]byte, 0, header+len(m.name)+1+len(m.links)+sha256.Size)
 	b = append(b, magic...)
 	b = append(b, version, byte(m.state))
 	b = binary.BigEndian.AppendUint64(b, m.session)
 	b = binary.BigEndian.AppendUint64(b, m.echo)
 	b = binary.BigEndian.AppendUint64(b, m.number)
 	b = append(b, m.name...)
+	if m.links != "" {
+		b[len(magic)] = withLinks
+		b = append(append(b, 0), m.links...)
+	}
 	return append(b, s.signature(b)...)
 }
 
 // parse reads a message without checking its signature; ok is false for other packets.
 func parse(b []byte) (m message, ok bool) {
-	if len(b) <= header+sha256.Size || len(b) > maxMessage || string(b[:len(magic)]) != magic || b[len(magic)] != version {
+	if len(b) <= header+sha256.Size || len(b) > maxMessage || string(b[:len(magic)]) != magic {
 		return message{}, false
 	}
 	numbers := b[len(magic)+2:]
@@ -51,7 +63,10 @@ func parse(b []byte) (m message, ok bool) {
 		number:  binary.BigEndian.Uint64(numbers[16:]),
 		name:    string(b[header : len(b)-sha256.Size]),
 	}
-	return m, m.state <= model.PeerCutOff
+	if ok = b[len(magic)] == version; b[len(magic)] == withLinks {
+		m.name, m.links, ok = strings.Cut(m.name, "\x00")
+	}
+	return m, ok && len(m.name) <= maxName && m.state <= model.PeerCutOff
 }
 
 // signer signs messages with the key that all agents share. It is safe for concurrent use. A new HMAC for each message

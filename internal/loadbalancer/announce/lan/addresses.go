@@ -33,7 +33,7 @@ func (s *Speaker) Addresses() (all []Address) {
 			row.Problem = "node " + s.cfg.Node + " has no link that works: " + unlinked.Error()
 		case len(s.ports) == 0:
 			continue // the links have not been listed yet
-		case len(homes) == 0:
+		case len(homes) == 0 || s.unplugged(a) != "":
 			row.Problem = s.misplacement(a)
 		case t.rival.reported && time.Since(t.rival.last) <= forgetAfter:
 			row.Warning = t.rival.text(a)

@@ -96,7 +96,8 @@ type Speaker struct {
 	addrs   map[netip.Addr]*announced
 	nextDue time.Time // no address has to be announced before
 	ports   []*port
-	listed  bool // the links were listed
+	links   model.LANLinks // also those without a port, because they are down
+	listed  bool           // the links were listed
 	muted   bool
 
 	// announcing is held while due addresses are announced. Publish holds it from the start, so that it announces its

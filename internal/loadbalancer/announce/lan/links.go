@@ -17,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"minato/internal/model"
 	"minato/internal/sys/netns"
 )
 
@@ -26,6 +27,7 @@ type Link struct {
 	Index int
 	MAC   MAC
 	Addrs []netip.Prefix // its addresses, each with the length of its network
+	Down  bool           // it has no carrier; Addrs are those that it had before
 }
 
 // owns reports whether the link has the address itself.
@@ -41,6 +43,14 @@ func Networks(links []Link) (all []netip.Prefix) {
 				all = append(all, p.Masked())
 			}
 		}
+	}
+	return all
+}
+
+// States returns what other nodes need to know about links.
+func States(links []Link) (all model.LANLinks) {
+	for _, l := range links {
+		all = append(all, model.LANLink{Name: l.Name, Down: l.Down, Networks: Networks([]Link{l})})
 	}
 	return all
 }
@@ -65,7 +75,7 @@ func WatchLinks(ctx context.Context, ns netns.NS, own []netip.Addr, found func([
 	defer context.AfterFunc(ctx, func() { events.Close() })()
 	var last []Link
 	for first := true; ctx.Err() == nil; first = false {
-		links, err := listLinks(ns, own)
+		links, err := listLinks(ns, own, last)
 		if err != nil {
 			return fmt.Errorf("list the links in %s: %w", ns, err)
 		}
@@ -108,8 +118,9 @@ func awaitEvents(events *os.File) {
 	}
 }
 
-// listLinks returns the Ethernet links that are up and speak for themselves, as ports of a bridge or a bond do not.
-func listLinks(ns netns.NS, own []netip.Addr) (usable []Link, err error) {
+// listLinks returns the Ethernet links that speak for themselves, as ports of a bridge or a bond do not. Those that are
+// switched off count only if the last list has them.
+func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err error) {
 	var links []netlink.Link
 	var addrs []netlink.Addr
 	err = ns.Do(func() (err error) {
@@ -130,14 +141,20 @@ func listLinks(ns netns.NS, own []netip.Addr) (usable []Link, err error) {
 	}
 	for _, link := range links {
 		a := link.Attrs()
-		if a.EncapType != "ether" || len(a.HardwareAddr) != len(MAC{}) || a.Flags&net.FlagUp == 0 {
+		up, before := a.Flags&net.FlagUp != 0, slices.IndexFunc(last, func(l Link) bool { return l.Index == a.Index })
+		if a.EncapType != "ether" || len(a.HardwareAddr) != len(MAC{}) || !up && before < 0 {
 			continue
 		}
 		l := Link{Name: a.Name, Index: a.Index, MAC: MAC(a.HardwareAddr), Addrs: byLink[a.Index]}
-		if slices.ContainsFunc(own, l.owns) || a.MasterIndex == 0 && a.RawFlags&unix.IFF_NOARP == 0 &&
-			a.Flags&net.FlagRunning != 0 && !guestLinks.MatchString(a.Name) {
-			usable = append(usable, l)
+		if !up || !slices.ContainsFunc(own, l.owns) {
+			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinks.MatchString(a.Name) {
+				continue
+			}
+			if l.Down = a.Flags&net.FlagRunning == 0; l.Down && before >= 0 && len(last[before].Addrs) > 0 {
+				l.Addrs = last[before].Addrs // NetworkManager and systemd-networkd remove them
+			}
 		}
+		usable = append(usable, l)
 	}
 	return usable, nil
 }

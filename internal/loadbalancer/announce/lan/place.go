@@ -71,7 +71,7 @@ func (s *Speaker) place(a netip.Addr, t *announced) []*port {
 		return homes
 	}
 	misplaced := len(homes) == 0
-	outside := planned.Interfaces == nil && !model.Within(homes[0].Addrs, a)
+	outside := planned.Interfaces == nil && !model.Within(homes[0].Addrs, a) && s.unplugged(a) == ""
 	if misplaced && !t.misplaced {
 		text := s.misplacement(a)
 		s.cfg.Log.Warn("a load balancer address is not announced", "address", a, "reason", text)
@@ -88,13 +88,20 @@ func (s *Speaker) place(a netip.Addr, t *announced) []*port {
 func (s *Speaker) Misplaced(a netip.Addr) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t := s.addrs[a]; t == nil || !t.misplaced {
+	if t := s.addrs[a]; t == nil || !t.misplaced && s.unplugged(a) == "" {
 		return ""
 	}
 	return s.misplacement(a)
 }
 
+// unplugged returns the link that an address needs, if it is down. The caller holds the mutex.
+func (s *Speaker) unplugged(a netip.Addr) string { return s.links.Unplugged(a, s.interfaces(a)) }
+
 func (s *Speaker) misplacement(a netip.Addr) string {
+	if link := s.unplugged(a); link != "" {
+		return fmt.Sprintf("node %s is chosen to announce %s, but its link %s has no carrier; check the cable. The address "+
+			"moves only if another node can serve it, and all agents are up to date and send heartbeats", s.cfg.Node, a, link)
+	}
 	var names []string
 	for _, p := range s.ports {
 		names = append(names, p.Name)

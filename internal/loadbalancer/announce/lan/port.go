@@ -63,10 +63,10 @@ func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links [
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.ports
-	s.ports, s.listed = nil, true
+	s.ports, s.links, s.listed = nil, States(links), true
 	for _, l := range links {
 		from := l.source(s.cfg.Addr)
-		if !from.IsValid() {
+		if l.Down || !from.IsValid() {
 			continue
 		}
 		same := func(p *port) bool { return p.Index == l.Index && p.MAC == l.MAC && p.source(s.cfg.Addr) == from }

@@ -1,0 +1,63 @@
+package heartbeat
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"minato/internal/model"
+)
+
+// postbox keeps the last packet for each address.
+type postbox map[netip.Addr][]byte
+
+func (p postbox) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
+	p[to.Addr()] = b
+	return len(b), nil
+}
+
+func TestLinksAreSentOnlyWhileNoOlderAgentIsHeard(t *testing.T) {
+	at := func(i byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, i}) }
+	all := []Member{{Name: "self", Addr: at(1)}, {Name: "new", Addr: at(2)}, {Name: "old", Addr: at(3)}}
+	h, now, out := New(Config{Self: all[0], Members: func() []Member { return all }}), time.Now(), postbox{}
+	h.now, h.hearing = func() time.Time { return now }, newHearing("self", "", now)
+	numbers := map[string]uint64{"new": firstNumber}
+	expect := func(when string, during time.Duration, versions string, heard ...Member) {
+		t.Helper()
+		for range during / interval {
+			now = now.Add(interval)
+			for _, m := range heard {
+				numbers[m.Name]++
+				packet := message{session: 1, echo: h.session, number: numbers[m.Name], name: m.Name}.seal(h.signer)
+				h.receive(out, packet, netip.AddrPortFrom(m.Addr, Port))
+			}
+			h.beat(new(net.UDPConn), out)
+		}
+		got, own := fmt.Sprint(out[at(2)][4], out[at(3)][4]), h.reported.Peers[len(h.reported.Peers)-1]
+		if got != versions || (own.Links != nil) != (got == "3 2") {
+			t.Errorf("%s, the versions are %s, want %s; the agent itself goes by %v", when, got, versions, own.Links)
+		}
+	}
+	h.SetLinks(model.LANLinks{{Name: "eth1", Down: true}})
+	expect("alone", interval, "2 2")
+	expect("beside an older agent", interval, "2 2", all[1:]...)
+	expect("without it", time.Second, "3 2", all[1])
+	h.SetLinks(model.LANLinks{{Name: "eth1"}})
+	expect("just after the link is back", hold/2, "3 2", all[1])
+	expect("later", hold, "2 2", all[1])
+}
+
+func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {
+	var links model.LANLinks
+	for i := range 200 {
+		links = append(links, model.LANLink{Name: fmt.Sprint("vlan", i), Down: i == 199,
+			Networks: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/16", i))}})
+	}
+	m, ok := parse(message{name: strings.Repeat("n", maxName), links: reportLinks(links).text}.seal(newSigner(nil)))
+	if got := (linkReport{}).update(m.links).links.Unplugged(netip.MustParseAddr("10.199.0.1"), nil); got != "vlan199" || !ok {
+		t.Errorf("got %q, %t", got, ok)
+	}
+}
