@@ -47,6 +47,7 @@ func (c *cleaner) pod(node, flag string) *corev1.Pod {
 	if agents := c.cluster.Agents(); len(agents) > 0 {
 		namespace, like = agents[0].Namespace, &agents[0].Spec.Template.Spec
 	}
+	seLinux := ptr.Deref(like.Containers[0].SecurityContext, corev1.SecurityContext{}).SELinuxOptions
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: namespace, Name: "minato-cleanup-" + rand.String(8),
@@ -68,8 +69,8 @@ func (c *cleaner) pod(node, flag string) *corev1.Pod {
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 				SecurityContext: &corev1.SecurityContext{
 					RunAsUser: ptr.To[int64](0), AllowPrivilegeEscalation: ptr.To(false),
-					ReadOnlyRootFilesystem: ptr.To(true),
-					SeccompProfile:         &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+					ReadOnlyRootFilesystem: ptr.To(true), SELinuxOptions: seLinux,
+					SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
 					Capabilities: &corev1.Capabilities{
 						Drop: []corev1.Capability{"ALL"}, Add: []corev1.Capability{"NET_ADMIN", "NET_RAW"},
 					},

@@ -92,10 +92,16 @@ func TestFindings(t *testing.T) {
 	}{
 		"plain": {words: "cluster-cidr: 10.244.0.0/16"},
 
-		"Cilium's proxy":   {more: cilium("true"), want: "blocks proxy other-proxy", words: "Cilium"},
-		"an older Cilium":  {more: cilium("strict"), want: "blocks proxy other-proxy"},
-		"Cilium beside it": {more: cilium("false"), want: "differs proxy cilium"},
-		"Calico":           {more: daemon("calico", "calico-node")},
+		"Cilium's proxy":  {more: cilium("true"), want: "blocks proxy other-proxy", words: "Cilium"},
+		"an older Cilium": {more: cilium("strict"), want: "blocks proxy other-proxy"},
+		"Cilium beside it": {more: cilium("false"), want: "differs proxy cilium, differs proxy cilium-invalid",
+			words: "conntrack-tcp-be-liberal=true"},
+		"Calico": {more: daemon("calico", "calico-node, image: 'calico/node:v3.31.2'")},
+		"Calico that follows kube-proxy": {more: daemon("calico", "calico-node, image: 'calico/node:v3.32.0'"),
+			want: "differs proxy calico-nftables"},
+		"the same beside iptables": {more: daemon("calico", "calico-node"), replace: []string{config, "mode: iptables"}},
+		"Calico with a fixed mode": {more: daemon("calico", "calico-node") +
+			object("crd.projectcalico.org/v1", "FelixConfiguration", "", "default", "spec: {nftablesMode: Enabled}")},
 		"Calico's eBPF by Felix": {want: "blocks proxy other-proxy", more: daemon("calico", "calico-node") +
 			object("crd.projectcalico.org/v1", "FelixConfiguration", "", "default", "spec: {bpfEnabled: true}")},
 		"Calico's eBPF by the operator": {want: "blocks proxy other-proxy", more: daemon("calico", "calico-node") +
