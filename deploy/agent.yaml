@@ -75,6 +75,7 @@ spec:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
           seccompProfile: {type: RuntimeDefault}
+          seLinuxOptions: {"type":"spc_t"}
           capabilities:
             drop: [ALL]
             add:

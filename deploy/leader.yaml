@@ -27,7 +27,7 @@ rules:
   resourceNames: [minato]
   verbs: [get, update]
 - apiGroups: [coordination.k8s.io]
-  resources: [leases] # a right to create cannot be limited to a name
+  resources: [leases] # older agents cannot use a right to create that is limited to a name
   verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

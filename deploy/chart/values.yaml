@@ -8,7 +8,7 @@ image:
 
 clusterDomain: "" # default: that of kubeadm-config, or cluster.local
 
-uninstallGuard: true # refuse `helm uninstall` after a switch; needs Kubernetes 1.30
+uninstallGuard: true # refuse to uninstall while only minato serves a job; needs Kubernetes 1.30
 
 # The DaemonSet minato-agent, in the host's network.
 agent:
@@ -20,6 +20,7 @@ agent:
   createPoolNamespace: true
   poolNamespaceExists: false # for `helm template`, which cannot see it: do not make it, but limit the rights to it
   createHeartbeatKey: true # false: the agents use the Secret minato-heartbeat if you have made one
+  seLinuxOptions: {type: spc_t} # container_t may not write the state folder on the host; null: none
   resources:
     requests: {cpu: 50m, memory: 64Mi}
   nodeSelector: {}

@@ -179,6 +179,43 @@ func TestUninstallingIsRefusedAfterTheSwitchOfAnOlderRelease(t *testing.T) {
 	}
 }
 
+func TestGuardsAndNotesGoByEvidenceThatOnlyMinatoServes(t *testing.T) {
+	system, kubeadm := object("v1", "Namespace", "/kube-system", ""), configMap("kube-system/kubeadm-config", "a", "b")
+	coreDNS := object("apps/v1", "Deployment", "kube-system/coredns",
+		"spec: {template: {metadata: {labels: {k8s-app: kube-dns}}}}")
+	installed := []string{configMap("minato-system/minato-agent", "agent.yaml", "components: [proxy]"),
+		object("apps/v1", "Deployment", "kube-system/minato-dns", "")}
+	for name, c := range map[string]struct {
+		cluster           []string
+		guarded, switched string
+	}{
+		"a new cluster":   {[]string{system, kubeadm}, "proxy dns", ""},
+		"with CoreDNS":    {[]string{system, kubeadm, coreDNS}, "proxy", "dns"},
+		"with kube-proxy": {[]string{system, kubeadm, configMap("kube-system/kube-proxy", "a", "b")}, "dns", "proxy"},
+		"with Cilium":     {[]string{system, kubeadm, object("apps/v1", "DaemonSet", "net/cilium", "")}, "dns", "proxy"},
+		"k3s":             {[]string{system, coreDNS}, "", "proxy,dns"},
+		"helm template":   {nil, "", "proxy,dns"},
+	} {
+		i := installation{cluster: c.cluster, values: "dns: {serve: true}"}
+		files, _ := i.files(t)
+		_, jobs, _ := strings.Cut(files["NOTES.txt"], "--switch ")
+		if jobs, _, _ = strings.Cut(jobs, "\n"); jobs != c.switched {
+			t.Errorf("%s: the notes ask to switch %q, want %q", name, jobs, c.switched)
+		}
+		for job, without := range map[string]string{"proxy": "agent: {components: null}", "dns": "dns: {enabled: false}"} {
+			bound := i.objects(t)["ValidatingAdmissionPolicyBinding minato-serves-"+job+".chart"] != nil
+			upgrade := installation{cluster: slices.Concat(c.cluster, installed), values: without}
+			_, err := upgrade.files(t)
+			refused := err != nil && strings.Contains(err.Error(), "insist with uninstallGuard=false")
+			if want := strings.Contains(c.guarded, job); bound != want || refused != want {
+				t.Errorf("%s, %s: the policy is bound: %t; an upgrade without the job: %v", name, job, bound, err)
+			}
+			upgrade.values += "\nuninstallGuard: false"
+			upgrade.objects(t)
+		}
+	}
+}
+
 func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 	minatoDNS := func(fields string) []string {
 		return []string{"{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: kube-system, name: minato-dns" + fields + "}"}

@@ -81,6 +81,20 @@ func TestNodesWriteOnlyEventsAndTheirOwnLeases(t *testing.T) {
 	}
 }
 
+// Argo CD does not apply the Leases of a chart.
+func TestAnAccountMayCreateJustTheLeasesThatItUpdates(t *testing.T) {
+	all := installation{}.objects(t)
+	for _, account := range []string{"minato-system/minato-agent", "kube-system/minato-dns", "minato-system/minato-ingress",
+		"minato-system/minato-controller"} {
+		for _, r := range all.rules(t, account) {
+			if slices.Contains(r.Resources, "leases") &&
+				(r.ResourceNames == nil || slices.Contains(r.Verbs, "create") != slices.Contains(r.Verbs, "update")) {
+				t.Errorf("%s may %v the Leases %v", account, r.Verbs, r.ResourceNames)
+			}
+		}
+	}
+}
+
 func namesPods(r rbacv1.PolicyRule) bool { return slices.Contains(r.Resources, "pods") }
 
 func TestTheRightsToPasswordsAreBoundOnlyInTheNamespaceOfThePools(t *testing.T) {

@@ -26,6 +26,12 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.part }} fails in a pod on {{ $labels.node }}. `minato status` says why."
+  - alert: MinatoNoLeader
+    expr: max by (component, class) (minato_leader{component=~"dns|ingress"}) == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "No pod for {{ $labels.component }} {{ $labels.class }} leads, so none writes status. Run `minato doctor`."
   - alert: MinatoBehind
     expr: minato_behind_seconds > 60
     for: 2m

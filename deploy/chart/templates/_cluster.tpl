@@ -104,3 +104,35 @@ namespace of the pools are bound by hand.
   {{- if and $own (or $stopped (dig "spec" "template" "metadata" "labels" "k8s-app" "" $own)) }}true{{ end -}}
 {{- end -}}
 {{- end -}}
+
+{{/*
+"true" if the cluster shows that no other program has the job .job, proxy or dns, as on a new one. A missing kube-proxy
+proves that only with kubeadm: k3s has it built in.
+*/}}
+{{- define "minato.alone" -}}
+{{- $alone := false -}}
+{{- if eq .job "proxy" -}}
+  {{- $alone = and (lookup "v1" "ConfigMap" "kube-system" "kubeadm-config") (not (lookup "v1" "ConfigMap" "kube-system" "kube-proxy")) -}}
+  {{- if $alone -}}
+    {{- range (lookup "apps/v1" "DaemonSet" "" "").items -}}
+      {{- if regexMatch "^(kube-proxy|cilium|kube-router|antrea-agent|ovnkube-node)$" .metadata.name }}{{ $alone = false }}{{ end -}}
+    {{- end -}}
+  {{- end -}}
+{{- else if include "minato.connected" . -}}
+  {{- $alone = true -}}
+  {{- range list "Deployment" "DaemonSet" -}}
+    {{- range (lookup "apps/v1" . "kube-system" "").items -}}
+      {{- if and (ne .metadata.name "minato-dns") (eq "kube-dns" (dig "spec" "template" "metadata" "labels" "k8s-app" "" .)) -}}
+        {{- $alone = false -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- if $alone }}true{{ end -}}
+{{- end -}}
+
+{{/* The jobs that only this release serves, without any switch. Spaces are between them. */}}
+{{- define "minato.ownJobs" -}}
+{{- if and (has "proxy" .Values.agent.components) (include "minato.alone" (dict "job" "proxy")) }}proxy {{ end -}}
+{{- if and .Values.dns.enabled (or .Values.dns.serve .Values.dns.clusterIP) (include "minato.alone" (dict "job" "dns")) }}dns{{ end -}}
+{{- end -}}

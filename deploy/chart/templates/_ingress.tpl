@@ -12,7 +12,11 @@ pods' ports for tcp-services and udp-services; target, the target port for HTTP,
 {{- $service := .values.service -}}
 {{- $own := dict "minato.io/prefer-last-address" "true" "minato.io/excluded-nodes-as-last-resort" "true" -}}
 {{- $type := $service.type | default "auto" -}}
-{{- if eq $type "auto" }}{{ $type = include "minato.serviceType" . }}{{ end -}}
+{{- if eq $type "auto" -}}
+  {{- $type = include "minato.serviceType" . -}}
+  {{- /* Without a pool, the node ports serve, and Argo CD would wait for an address for ever. */ -}}
+  {{- $_ := set $own "argocd.argoproj.io/ignore-healthcheck" "true" -}}
+{{- end -}}
 {{- $fixed := $service.nodePorts | default dict -}}
 {{- if and $fixed (eq $type "ClusterIP") -}}
   {{- fail (printf "class %s has nodePorts, but a Service of type ClusterIP" .class) -}}

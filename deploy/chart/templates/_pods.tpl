@@ -123,7 +123,7 @@ rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases] # names the pod that writes status and Events
   resourceNames: [{{ .name }}]
-  verbs: [get, update]
+  verbs: [get, create, update] # Argo CD applies no Leases
 {{- with .localRules }}
 {{ . }}
 {{- end }}
@@ -131,7 +131,7 @@ rules:
 {{ include "minato.binding" (dict "role" (print .name "-pods") "namespace" .namespace "account" .name "in" .namespace) }}
 ---
 apiVersion: coordination.k8s.io/v1
-kind: Lease # made here, because a right to create Leases cannot be limited to a name
+kind: Lease
 metadata: {name: {{ .name }}, namespace: {{ .namespace }}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -86,6 +86,9 @@ spec:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
           seccompProfile: {type: RuntimeDefault}
+          {{- with .Values.agent.seLinuxOptions }}
+          seLinuxOptions: {{ toJson . }}
+          {{- end }}
           capabilities:
             drop: [ALL]
             add:

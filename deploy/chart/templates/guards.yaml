@@ -22,16 +22,24 @@
   {{- end -}}
 {{- end -}}
 
-{{- if and (include "minato.switched" (dict "job" "proxy")) (not (has "proxy" .Values.agent.components))
-      (has "proxy" (include "minato.installedConfig" . | fromYaml).components) -}}
-  {{- fail (or $second "the agents forward the cluster's Services; keep proxy in agent.components until `minato migrate cluster --revert proxy` has run, or delete the stopped DaemonSet kube-proxy") -}}
+{{- $guards := ne (toString .Values.uninstallGuard) "false" -}}
+{{- if and (not (has "proxy" .Values.agent.components)) (has "proxy" (include "minato.installedConfig" . | fromYaml).components) -}}
+  {{- if include "minato.switched" (dict "job" "proxy") -}}
+    {{- fail (or $second "the agents forward the cluster's Services; keep proxy in agent.components until `minato migrate cluster --revert proxy` has run, or delete the stopped DaemonSet kube-proxy") -}}
+  {{- else if and $guards (include "minato.alone" (dict "job" "proxy")) -}}
+    {{- fail (or $second "the cluster has no kube-proxy, so only the agents forward its Services; keep proxy in agent.components, or insist with uninstallGuard=false") -}}
+  {{- end -}}
 {{- end -}}
 
 {{- $dnsPods := lookup "v1" "Service" "kube-system" "kube-dns" | dig "spec" "selector" "app.kubernetes.io/name" "" -}}
 {{- if and (eq $dnsPods "minato-agent") (eq $namespace "kube-system") (not (has "dns" .Values.agent.components)) -}}
   {{- fail (or $second "the agents answer the cluster's DNS; keep dns in agent.components until `minato migrate cluster --switch dns` has run") -}}
 {{- end -}}
-{{- if and (include "minato.switched" (dict "job" "dns")) (not .Values.dns.enabled) -}}
+{{- if and $dns (not .Values.dns.enabled) (include "minato.alone" (dict "job" "dns")) -}}
+  {{- if $guards -}}
+    {{- fail (or $second "the cluster has no CoreDNS, so only minato-dns answers its queries; keep dns.enabled, or insist with uninstallGuard=false") -}}
+  {{- end -}}
+{{- else if and (include "minato.switched" (dict "job" "dns")) (not .Values.dns.enabled) -}}
   {{- fail (or $second "minato-dns answers the cluster's DNS; keep dns.enabled until `minato migrate cluster --revert dns` has run") -}}
 {{- end -}}
 {{- if and (dig "metadata" "annotations" "minato.io/served-by-chart" "" $dns) (not .Values.dns.serve) -}}

@@ -22,7 +22,7 @@ rules:
   resourceNames: [minato]
   verbs: [get, update]
 - apiGroups: [coordination.k8s.io]
-  resources: [leases] # a right to create cannot be limited to a name
+  resources: [leases] # older agents cannot use a right to create that is limited to a name
   verbs: [create]
 ---
 {{ include "minato.agentBinding" (dict "root" . "role" "minato-leader" "namespace" "kube-system") }}

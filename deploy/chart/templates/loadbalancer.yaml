@@ -72,7 +72,7 @@ rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   resourceNames: [minato-bgp]
-  verbs: [get, update]
+  verbs: [get, create, update]
 ---
 {{ include "minato.agentBinding" (dict "root" . "role" "minato-bgp" "namespace" .Release.Namespace) }}
 ---

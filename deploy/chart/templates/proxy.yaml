@@ -31,6 +31,10 @@ rules:
   resources: [configmaps] # kube-proxy's settings are the defaults
   resourceNames: [kube-proxy, kube-proxy-config]
   verbs: [get]
+- apiGroups: [""]
+  resources: [configmaps] # controlPlaneEndpoint may be in a pool
+  resourceNames: [kubeadm-config]
+  verbs: [get]
 - apiGroups: [apps]
   resources: [daemonsets] # kube-proxy's rules are leftovers only if it no longer runs
   resourceNames: [kube-proxy]
@@ -47,7 +51,7 @@ rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
   resourceNames: [minato-nodes]
-  verbs: [get, list, watch, update, patch]
+  verbs: [get, list, watch, create, update, patch]
 ---
 {{ include "minato.agentBinding" (dict "root" . "role" "minato-silent-nodes" "namespace" .Release.Namespace) }}
 ---

@@ -1,6 +1,6 @@
 {{- if and (ne (toString .Values.uninstallGuard) "false") (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) -}}
-# Before Helm uninstalls anything, it creates and deletes this ConfigMap. The policy refuses that while it has a
-# binding, which a switch creates and a revert deletes. Applied plainly, the ConfigMap does nothing.
+# Before Helm uninstalls anything, it creates and deletes this ConfigMap. Argo CD only creates it. The policy refuses
+# that while it has a binding, which a switch creates and a revert deletes. Applied plainly, the ConfigMap does nothing.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -20,16 +20,19 @@ spec:
     objectSelector: {}
     namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}
     resourceRules:
-    - {apiGroups: [""], apiVersions: ["*"], resources: [configmaps], resourceNames: [minato-uninstall], operations: [DELETE], scope: "*"}
+    - {apiGroups: [""], apiVersions: ["*"], resources: [configmaps], resourceNames: [minato-uninstall], operations: [CREATE, DELETE], scope: "*"}
   validations:
-  - expression: "false"
+  - expression: >-
+      request.operation == 'CREATE' && !request.userInfo.username.contains('argocd') &&
+      !object.metadata.?annotations[?'argocd.argoproj.io/tracking-id'].hasValue()
     message: >-
       minato serves the job that this binding names, so uninstalling it would be an outage. Go back first, with
-      `minato migrate cluster --revert JOB`, or uninstall anyway with --no-hooks. To keep minato, run
+      `minato migrate cluster --revert JOB`. To uninstall anyway, use --no-hooks or delete the binding. To keep minato, run
       `helm rollback {{ .Release.Name }} REVISION -n {{ .Release.Namespace }}` with its newest revision
-{{- /* Older releases have switched without a binding. */}}
+{{- /* Older releases have switched without a binding, and a new cluster needs no switch. */}}
+{{- $own := include "minato.ownJobs" . }}
 {{- range list "proxy" "dns" }}
-{{- if and (include "minato.switched" (dict "job" .)) (not (and (eq . "dns") $.Values.dns.serve)) }}
+{{- if or (contains . $own) (and (include "minato.switched" (dict "job" .)) (not (and (eq . "dns") $.Values.dns.serve))) }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -6,12 +6,18 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 	typed "k8s.io/client-go/kubernetes/typed/coordination/v1"
 
 	"minato/internal/source/kube"
 )
 
-// namedLeases creates Leases also with a right that is limited to their names.
+// Leases returns a client that creates Leases also with a right that is limited to their names. Argo CD does not apply
+// those of the chart.
+func Leases(client kubernetes.Interface) typed.LeasesGetter {
+	return namedLeases{client.CoordinationV1()}
+}
+
 type namedLeases struct{ typed.LeasesGetter }
 
 func (n namedLeases) Leases(namespace string) typed.LeaseInterface {

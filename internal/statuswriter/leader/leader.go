@@ -60,7 +60,7 @@ func (e Election) slower() time.Duration { return time.Duration((e.Candidates() 
 // elect waits until this process is the leader, and then leads until it loses the lease or ctx ends. It stops waiting
 // when the factor slower changes.
 func (e Election) elect(ctx context.Context, slower time.Duration, lead func(context.Context)) error {
-	lock := &resourcelock.LeaseLock{Client: namedLeases{e.Client.CoordinationV1()},
+	lock := &resourcelock.LeaseLock{Client: Leases(e.Client),
 		LeaseMeta:  metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name},
 		LockConfig: resourcelock.ResourceLockConfig{Identity: e.Name + "/" + uuid.NewString()}}
 	leading := make(chan context.Context, 1)

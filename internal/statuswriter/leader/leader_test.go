@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -22,16 +23,21 @@ import (
 
 // leaseAPI is an API that has room for one Lease.
 type leaseAPI struct {
-	mu       sync.Mutex
-	requests int
-	version  int
-	lease    *coordinationv1.Lease
+	mu        sync.Mutex
+	requests  int
+	version   int
+	forbidden []string // methods
+	lease     *coordinationv1.Lease
 }
 
 func (l *leaseAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.requests++
+	if slices.Contains(l.forbidden, r.Method) {
+		http.Error(w, "", http.StatusForbidden)
+		return
+	}
 	if r.Method == http.MethodGet {
 		if l.lease == nil {
 			http.Error(w, "", http.StatusNotFound)
@@ -271,12 +277,12 @@ func TestProcessesTakeTurns(t *testing.T) {
 			t.Fatal(err)
 		}
 		e := Election{Client: client, Lease: model.ObjectName{Namespace: "a", Name: "b"}, Candidates: func() int { return 3 }}
+		api.forbidden = []string{http.MethodPost, http.MethodPut}
 		if _, err := e.AwaitTurn(t.Context()); err == nil {
-			t.Error("without the Lease, there is no error")
+			t.Error("without the Lease and the right to create it, there is no error")
 		}
-		api.lease = new(coordinationv1.Lease)
-		api.lease.Namespace, api.lease.Name = "a", "b"
-		way.cut.Store(true) // an API that is down gives nobody a turn
+		api.forbidden = []string{http.MethodPost} // as with a right that is limited to a name
+		way.cut.Store(true)                       // an API that is down gives nobody a turn
 		time.AfterFunc(time.Minute, func() { way.cut.Store(false) })
 		var working atomic.Int32
 		var all sync.WaitGroup

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -11,10 +12,13 @@ import (
 )
 
 // AwaitTurn waits until this process has the Lease, or until ctx ends. It keeps the Lease until done is called. If the
-// Lease is missing or forbidden, as with manifests from before it, AwaitTurn returns that error. done is never nil.
+// Lease may not be read or created, as with older manifests, AwaitTurn returns that error. done is never nil.
 func (e Election) AwaitTurn(ctx context.Context) (done func(), err error) {
-	for {
-		_, err = e.Client.CoordinationV1().Leases(e.Lease.Namespace).Get(ctx, e.Lease.Name, metav1.GetOptions{})
+	for leases := Leases(e.Client).Leases(e.Lease.Namespace); ; {
+		if _, err = leases.Get(ctx, e.Lease.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+			_, err = leases.Create(ctx, &coordinationv1.Lease{
+				ObjectMeta: metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name}}, metav1.CreateOptions{})
+		}
 		if err == nil {
 			break
 		}

@@ -15,6 +15,7 @@ import (
 
 	"minato/internal/loadbalancer/announce/heartbeat"
 	"minato/internal/model"
+	"minato/internal/statuswriter/leader"
 )
 
 const (
@@ -148,7 +149,7 @@ func (p *Publisher) write(ctx context.Context, read *coordinationv1.Lease, nodes
 	}
 	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, Annotation, strings.Join(nodes, ","))
 	lease.Spec.HolderIdentity, lease.Spec.RenewTime = &p.self, new(metav1.NowMicro())
-	leases := p.cfg.Client.CoordinationV1().Leases(p.cfg.Namespace)
+	leases := leader.Leases(p.cfg.Client).Leases(p.cfg.Namespace)
 	if read == nil {
 		_, err = leases.Create(ctx, lease, metav1.CreateOptions{})
 	} else {

@@ -192,8 +192,9 @@ func TestMissingRightsAreNamedOnce(t *testing.T) {
 				c.t.Errorf("%d warnings, want %d:\n%s", got, warnings, &c.log)
 			}
 		}, func(client *fake.Clientset) {
-			client.PrependReactor(verb, "leases", func(clienttesting.Action) (bool, runtime.Object, error) {
-				return true, nil, apierrors.NewForbidden(coordinationv1.Resource("leases"), LeaseName, nil)
+			client.PrependReactor("*", "leases", func(a clienttesting.Action) (bool, runtime.Object, error) {
+				needed := strings.Replace(a.GetVerb(), "update", "create", 1) // the Lease does not exist
+				return needed == verb, nil, apierrors.NewForbidden(coordinationv1.Resource("leases"), LeaseName, nil)
 			})
 		})
 	}
