@@ -9,6 +9,7 @@ import (
 // Answer says what View.Append has appended to the question, and what an upstream must still answer.
 type Answer struct {
 	Foreign   bool   // not ours: nothing was appended, the question is for an upstream
+	Inside    bool   // Chase is in another domain of the cluster, so its server block decides who resolves it
 	Chase     string // the answer ends in a CNAME to this wire name, which an upstream must resolve; "" for none
 	Rcode     uint8
 	Truncated bool
@@ -22,7 +23,15 @@ const maxChain = 10 // CNAMEs followed inside the zone, as with CoreDNS
 // The message stays within limit bytes. turn picks which address comes first. It allocates only for the
 // names and addresses of endpoints.
 func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) ([]byte, Answer) {
-	front, own := v.tree.zone.own(n)
+	front, further, own := v.tree.zone.own(n)
+	apex := headerLen + int(n.starts[front])
+	if further != "" {
+		var moved Name
+		if !moved.move(n, front, v.tree.zone.domain) {
+			return v.appendMissing(msg, apex)
+		}
+		n = &moved
+	}
 	e := v.find(n)
 	if !own {
 		if e == nil || qtype != TypePTR {
@@ -30,7 +39,6 @@ func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) 
 		}
 		return appendSet(msg, e.set(TypePTR), limit, turn)
 	}
-	apex := headerLen + int(n.starts[front])
 	alias := false
 	if e == nil {
 		if pod, ok := v.pod(n, front); ok {
@@ -50,7 +58,7 @@ func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) 
 	case qtype == TypeSOA && front == 0:
 		return v.appendSOA(msg, apex), Answer{Answers: 1}
 	case e != nil && e.target != "" && (qtype == TypeA || qtype == TypeAAAA):
-		return v.appendChain(msg, e, qtype, limit, turn, apex)
+		return v.appendChain(msg, e, qtype, limit, turn, apex, further)
 	}
 	if e == nil {
 		return v.appendEmpty(msg, apex)
@@ -58,6 +66,9 @@ func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) 
 	s := e.set(qtype)
 	if s == nil {
 		return v.appendEmpty(msg, apex)
+	}
+	if further != "" && (qtype == TypeSRV || qtype == TypeNS) {
+		return v.appendMoved(msg, e, qtype, further, limit)
 	}
 	out, a := appendSet(msg, s, limit, turn)
 	if alias {
@@ -201,9 +212,10 @@ func (v View) appendPod(msg []byte, a netip.Addr, qtype uint16, apex int) ([]byt
 	return v.appendEmpty(msg, apex)
 }
 
-// appendChain answers an ExternalName: the CNAME and what it leads to. A target in our own zone without an answer
-// makes the whole one empty (coredns#6088).
-func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn uint32, apex int) ([]byte, Answer) {
+// appendChain answers an ExternalName: the CNAME and what it leads to. A target in the query's domain without an
+// answer makes the whole one empty (coredns#6088).
+func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn uint32, apex int,
+	further string) ([]byte, Answer) {
 	question := len(msg)
 	owner := uint16(questionPtr)
 	var a Answer
@@ -217,10 +229,13 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 		}
 		owner = 0xC000 | uint16(target)
 		n.Parse(msg[target:])
-		front, own := v.tree.zone.own(&n)
-		if !own {
-			a.Chase = e.target
+		front, domain, own := v.tree.zone.own(&n)
+		if !own || domain != further {
+			a.Chase, a.Inside = e.target, own
 			return msg, a
+		}
+		if further != "" && !n.move(&n, front, v.tree.zone.domain) {
+			break
 		}
 		if pod, ok := v.pod(&n, front); ok && pod.Is4() == (qtype == TypeA) {
 			a.Answers++

@@ -32,11 +32,16 @@ func explain(s *model.Snapshot, z *zone, name string, aliases int) (r Reason, ok
 		return Reason{Text: fmt.Sprintf("%q is not a domain name: a label is empty or longer than 63 bytes", name)}, true
 	}
 	name = strings.TrimSuffix(text(wire), ".")
-	front, own := strings.CutSuffix("."+name, "."+strings.TrimSuffix(text(z.domain), "."))
+	domain := z.domainOf(wire)
+	front, own := strings.CutSuffix("."+name, "."+strings.TrimSuffix(text(domain), "."))
+	if aliases > 0 && domain != z.domain && !strings.HasSuffix(front, ".svc") {
+		return r, false // a further domain may share its other names with an upstream, by fallthrough
+	}
 	if !own {
 		return r, false
 	}
-	x := explaining{s: s, zone: z, name: name, wire: wire, aliases: aliases}
+	x := explaining{s: s, zone: z, domain: domain, name: name, wire: strings.TrimSuffix(wire, domain) + z.domain,
+		aliases: aliases}
 	if front != "" {
 		x.labels = strings.Split(front[1:], ".")
 	}
@@ -49,8 +54,9 @@ const maxAdvice = 3
 type explaining struct {
 	s       *model.Snapshot
 	zone    *zone
+	domain  string // wire name of the domain that has the name
 	name    string
-	wire    string
+	wire    string   // moved to the cluster domain
 	labels  []string // below the domain
 	aliases int      // followed so far
 	r       Reason
@@ -66,7 +72,7 @@ func (x *explaining) advise(format string, v ...any) {
 
 // full is a name below the domain.
 func (x *explaining) full(labels ...string) string {
-	return strings.Join(labels, ".") + "." + strings.TrimSuffix(text(x.zone.domain), ".")
+	return strings.Join(labels, ".") + "." + strings.TrimSuffix(text(x.domain), ".")
 }
 
 func (x *explaining) explain() {

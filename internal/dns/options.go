@@ -31,6 +31,9 @@ type Options struct {
 	// Reverse are wire names of reverse zones that are ours, like "\x07in-addr\x04arpa\x00". They count beside
 	// the ranges of Zone.Reverse, which minato-agent does not know.
 	Reverse []string
+	// Domains are wire names of further domains that have the same names as Zone.Domain. They have no records of their
+	// own: a query is looked up in Zone.Domain.
+	Domains []string
 }
 
 const (

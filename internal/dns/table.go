@@ -74,7 +74,7 @@ func (t *Table) SetOptions(o Options) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	z := *t.zone
-	z.options, z.ttl = o, o.ttl()
+	z.setOptions(o)
 	t.zone = &z
 	clear(t.plans)
 	t.round = round{}

@@ -14,6 +14,7 @@
 //	table.go    Table: follows the snapshots, in the phases of package apply
 //	name.go     the name of a question
 //	answer.go   answers a question
+//	domains.go  answers in further domains, from the records of the cluster domain
 //	resolve.go  answers questions of this process
 //	text.go     prints all records
 //	saved.go    encodes a table and its changes for the disk
@@ -27,6 +28,7 @@ package dns
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -51,6 +53,7 @@ type zone struct {
 	service model.ServiceName
 	options Options
 	ttl     uint32
+	nested  bool // a further domain may lie below domain
 }
 
 func newZone(z Zone) (*zone, error) {
@@ -58,10 +61,14 @@ func newZone(z Zone) (*zone, error) {
 	if !ok || domain == "\x00" {
 		return nil, fmt.Errorf("cluster domain %q is not a domain name", z.Domain)
 	}
-	out := &zone{domain: domain, reverse: z.Reverse, addrs: z.Addrs, service: z.Service, options: z.Options,
-		ttl: z.Options.ttl()}
-	out.labels = labels(domain)
+	out := &zone{domain: domain, reverse: z.Reverse, addrs: z.Addrs, service: z.Service, labels: labels(domain)}
+	out.setOptions(z.Options)
 	return out, nil
+}
+
+func (z *zone) setOptions(o Options) {
+	z.options, z.ttl = o, o.ttl()
+	z.nested = slices.ContainsFunc(o.Domains, func(d string) bool { return strings.HasSuffix(d, z.domain) })
 }
 
 // labels counts the labels of a wire name without the root.
@@ -123,20 +130,30 @@ const (
 	ip6Arpa    = "\x03ip6\x04arpa\x00"
 )
 
-// own finds the longest zone of ours that holds the name: the number of labels of the name in front of its apex.
-func (z *zone) own(n *Name) (front int, ok bool) {
-	if front = n.labels - z.labels; front >= 0 && string(n.from(front)) == z.domain {
-		return front, true
+// own finds the longest zone of ours that holds the name. front is the number of labels in front of its apex. further
+// is the apex if it is one of Options.Domains.
+func (z *zone) own(n *Name) (front int, further string, ok bool) {
+	front = n.labels - z.labels
+	if ok = front >= 0 && string(n.from(front)) == z.domain; ok && !z.nested {
+		return front, "", true
+	}
+	for _, apex := range z.options.Domains {
+		if i := n.labels - labels(apex); i >= 0 && (!ok || i < front) && string(n.from(i)) == apex {
+			front, further, ok = i, apex, true
+		}
+	}
+	if ok {
+		return front, further, true
 	}
 	for _, p := range z.reverse {
 		if front, ok := n.reverseIn(p); ok {
-			return front, true
+			return front, "", true
 		}
 	}
 	for _, apex := range z.options.Reverse {
 		if front = n.labels - labels(apex); front >= 0 && string(n.from(front)) == apex {
-			return front, true
+			return front, "", true
 		}
 	}
-	return 0, false
+	return 0, "", false
 }

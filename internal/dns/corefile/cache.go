@@ -3,7 +3,6 @@ package corefile
 import (
 	"cmp"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,16 +24,27 @@ func (r *reader) caching() *forward.Caching {
 
 // limitClusterTTL applies the cache of a server block to the TTL of the cluster's names. They are never cached, but
 // clients get the TTL that CoreDNS's cache would give them.
-func (r *reader) limitClusterTTL() {
+func (r *reader) limitClusterTTL(block *line) {
 	const defaultTTL = 5
 	c, o := r.caching(), &r.c.Cluster
-	hasDomain := func(zone string) bool { return within(r.host.Domain, zone) }
-	if !slices.ContainsFunc(r.current().Cluster, hasDomain) || !c.Covers(r.host.Domain+".") {
-		return
-	}
 	ttl := max(cmp.Or(o.TTL, defaultTTL), 0)
-	if limited := int(c.Success.Limit(time.Duration(ttl)*time.Second) / time.Second); limited != ttl {
-		o.TTL = cmp.Or(limited, -1)
+	for _, zone := range r.current().Cluster {
+		if isReverse(zone) {
+			continue
+		} else if zone == "." {
+			zone = r.host.Domain
+		}
+		limited := ttl
+		if c.Covers(zone + ".") {
+			limited = int(c.Success.Limit(time.Duration(ttl)*time.Second) / time.Second)
+		}
+		if limited != ttl {
+			o.TTL = cmp.Or(limited, -1)
+		}
+		if r.domainTTL != nil && *r.domainTTL != limited && len(o.Domains) > 0 {
+			r.note(block, "ttl and cache give the zones of kubernetes different TTLs, but minato uses one for all of them")
+		}
+		r.domainTTL = &limited
 	}
 }
 

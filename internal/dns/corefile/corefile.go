@@ -98,6 +98,7 @@ type reader struct {
 
 	once       map[string]bool // directives of this server block so far
 	kubeOption *string         // the options of the first kubernetes directive
+	domainTTL  *int            // the TTL that CoreDNS gives the last domain so far
 	warned     map[model.DNSProblem]bool
 }
 
@@ -151,7 +152,7 @@ func (r *reader) server(b serverBlock) error {
 				return err
 			}
 		}
-		r.limitClusterTTL()
+		r.limitClusterTTL(b.line)
 	}
 	return nil
 }

@@ -352,7 +352,7 @@ func TestWhatIsNotSupportedIsAWarningThatSaysWhere(t *testing.T) {
 		{". {\n  dns64 {\n    translate_all\n  }\n}\n",
 			`Corefile, line 2: directive "dns64" is not supported, so it has no effect`},
 		{". {\n  kubernetes cluster.local {\n    zonal\n  }\n}\n", `line 3: option "zonal" of kubernetes`},
-		{". {\n  kubernetes other.domain\n}\n", "the cluster domain is cluster.local"},
+		{". {\n  kubernetes\n}\n", `the zone "." cannot be a domain of the cluster`},
 		{". {\n  forward . https://192.0.2.1 192.0.2.2\n}\n", "https://192.0.2.1 has no effect"},
 		{". {\n  forward . tls://192.0.2.2 {\n    tls /etc/ca.pem\n  }\n}\n",
 			"file /etc/ca.pem is in none of the ConfigMaps"},
@@ -501,4 +501,13 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, text string) {
 		Parse(text, map[string]string{"a.server": text}, host) //nolint:errcheck // it must not panic
 	})
+}
+
+func TestDifferentTTLsOfDomainsAreReported(t *testing.T) {
+	for cache, want := range map[string]int{"10": 0, "10 corp": 1, "30 corp": 0} {
+		c := parse(t, ". {\nkubernetes corp cluster.local {\nttl 30\n}\ncache "+cache+"\n}", nil)
+		if len(c.Notes) != want || len(c.Warnings) > 0 {
+			t.Errorf("cache %s: got the notes %v and the warnings %v, want %d notes", cache, c.Notes, c.Warnings, want)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package corefile
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -17,10 +18,8 @@ func (r *reader) kubernetes(l *line) error {
 	if err != nil {
 		return err
 	}
-	for _, z := range zones {
-		if !isReverse(z) && z != r.host.Domain {
-			r.warn(l, "kubernetes: the cluster domain is %s, and cannot be changed here, so %s has no effect", r.host.Domain, z)
-		}
+	if err := r.domains(l, zones); err != nil {
+		return err
 	}
 	r.sameOptions(l)
 	var forwarded []string // zones whose unknown names are not ours
@@ -85,6 +84,29 @@ func (r *reader) kubernetes(l *line) error {
 	return nil
 }
 
+// maxDomains limits the further domains, because a query for a name outside the cluster is compared with each.
+const maxDomains = 256
+
+// domains records the zones of a kubernetes directive in which Services have names. The first is that of PTR records.
+func (r *reader) domains(l *line, zones []string) error {
+	o, server := &r.c.Cluster, r.current()
+	for _, z := range zones {
+		if isReverse(z) {
+			continue
+		} else if z == "." || z == "arpa" {
+			r.warn(l, "kubernetes: the zone %q cannot be a domain of the cluster; name one such as %s", z, r.host.Domain)
+			continue
+		}
+		server.Primary = cmp.Or(server.Primary, z)
+		if wire, _ := dns.ParseName(z); z != r.host.Domain && !slices.Contains(o.Domains, wire) {
+			if o.Domains = append(o.Domains, wire); len(o.Domains) > maxDomains {
+				return l.errorf("the kubernetes directives have more than %d further domains", maxDomains)
+			}
+		}
+	}
+	return nil
+}
+
 func isReverse(zone string) bool { return within(zone, "in-addr.arpa") || within(zone, "ip6.arpa") }
 
 // within reports whether a name is a zone's apex or below it.
@@ -95,7 +117,10 @@ func (r *reader) hasCluster(b serverBlock) bool {
 	hasDomain := func(zone string) bool { return within(r.host.Domain, zone) }
 	return slices.ContainsFunc(b.zones, hasDomain) && slices.ContainsFunc(b.block, func(l *line) bool {
 		zones, _ := l.zones(l.words[1:]) // an error is reported when the directive is read
-		return l.words[0] == "kubernetes" && (len(l.words) == 1 || slices.ContainsFunc(zones, hasDomain)) &&
+		if len(l.words) == 1 {
+			zones = b.zones
+		}
+		return l.words[0] == "kubernetes" && (slices.Contains(zones, r.host.Domain) || slices.Contains(zones, ".")) &&
 			caddytree.Variable(l.words...) == ""
 	})
 }
@@ -131,7 +156,7 @@ func (r *reader) completeServers(blocks []serverBlock, forClients bool) {
 		"but CoreDNS does not", r.host.Domain)
 	for i, s := range *servers {
 		if s.Zone == r.host.Domain || !within(s.Zone, r.host.Domain) {
-			(*servers)[i].Cluster = []string{"."}
+			(*servers)[i].Cluster = append(s.Cluster, r.host.Domain, "in-addr.arpa", "ip6.arpa")
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
+	"minato/internal/dns"
 	"minato/internal/dns/forward"
 )
 
@@ -15,6 +16,7 @@ import (
 type Server struct {
 	Zone        string
 	Cluster     []string         // zones of its kubernetes directive; other names are not looked up in the cluster
+	Primary     string           // the domain of the targets of PTR records; "": the cluster domain
 	Fallthrough []string         // zones in which names that the cluster does not have are forwarded
 	ACLs        []ACL            // the first one with a verdict counts
 	Log         bool             // every question
@@ -50,6 +52,7 @@ const (
 // server is a compiled Server. Its zones are in wire format.
 type server struct {
 	cluster, through []string
+	primary          string
 	acls             []ACL
 	cache            *forward.Caching
 	log, empty       bool
@@ -64,6 +67,9 @@ func (b *Block) setServer(s Server) error {
 	}
 	b.server = &server{cluster: cluster, through: through, cache: s.Cache, log: s.Log, empty: s.Empty,
 		shuffle: s.Shuffle}
+	if s.Primary != "" {
+		b.server.primary, _ = dns.ParseName(s.Primary) // it is one of s.Cluster
+	}
 	for _, a := range s.ACLs {
 		if a.Zones, err = wireNames(a.Zones); err != nil {
 			return fmt.Errorf("acl: %w", err)
@@ -75,6 +81,14 @@ func (b *Block) setServer(s Server) error {
 
 // InCluster reports whether the block looks up a wire name in the cluster.
 func (b *Block) InCluster(name []byte) bool { return b.server == nil || inAny(name, b.server.cluster) }
+
+// Primary returns Server.Primary as a wire name.
+func (b *Block) Primary() string {
+	if b.server == nil {
+		return ""
+	}
+	return b.server.primary
+}
 
 // FallsThrough reports whether the block forwards a wire name that the cluster does not have.
 func (b *Block) FallsThrough(name []byte) bool {

@@ -70,7 +70,7 @@ func (r *responder) followTemplate(answer *directive.Reply, out, b []byte) (repl
 	}), true
 }
 
-// followExternalName is chase for a Corefile whose hosts, templates, rewrites or ACLs may apply to the target.
+// followExternalName is chase for a target to which other directives than forward may apply.
 func (r *responder) followExternalName(set *directive.Blocks, out, b []byte, a dns.Answer) []byte {
 	aliases, flags := new(mdns.Msg), recursion(set)|flagAA
 	binary.BigEndian.PutUint16(out[6:], a.Answers)

@@ -56,7 +56,11 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	}
 	view := r.s.cfg.Table.View()
 	a := dns.Answer{Foreign: true}
-	if r.block.InCluster(q.name.Wire()) {
+	switch {
+	case !r.block.InCluster(q.name.Wire()):
+	case q.qtype == dns.TypePTR:
+		out, a = view.AppendPTR(out, &q.name, r.block.Primary(), q.room())
+	default:
 		out, a = view.Append(out, &q.name, q.qtype, q.room(), r.turn)
 	}
 	if a.Foreign || a.Rcode == dns.RcodeNXDomain && r.block.FallsThrough(q.name.Wire()) {
@@ -66,7 +70,7 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	}
 	r.zone = ownZone
 	r.count.question(ownZone, q)
-	if a.Chase != "" && set.OwnNames() {
+	if a.Chase != "" && (a.Inside || set.OwnNames()) {
 		return r.followExternalName(set, out, b, a)
 	}
 	if a.Chase != "" {

@@ -165,6 +165,7 @@ func TestFindings(t *testing.T) {
 			want: "blocks dns corefile, differs dns corefile"},
 		"pods verified":      {replace: []string{"insecure", "verified"}, want: "blocks dns corefile"},
 		"another domain":     {replace: []string{"cluster.local", "example.internal"}},
+		"two domains":        {replace: []string{"kubernetes cluster.local", "kubernetes k8s.corp.test cluster.local"}},
 		"another port":       {replace: []string{"targetPort: 53", "targetPort: 1053"}, want: "blocks dns service"},
 		"NodeLocal DNSCache": {more: daemon("node-local-dns", "node-cache"), words: "NodeLocal DNSCache stays"},
 		"a plugin after the switch": {replace: []string{"loop", "etcd", "replicas: 2", "replicas: 0"}, more: servingDNS,

@@ -1,0 +1,79 @@
+package dns
+
+import (
+	"cmp"
+	"encoding/binary"
+	"strings"
+)
+
+// DomainOf returns the longest domain of the cluster that contains a name, or Domain if none does.
+func (z Zone) DomainOf(name string) string {
+	wire, _ := ParseName(name)
+	if wz, err := newZone(z); err == nil {
+		if domain := wz.domainOf(wire); domain != wz.domain {
+			return strings.TrimSuffix(text(domain), ".")
+		}
+	}
+	return z.Domain
+}
+
+// Domains returns the Options.Domains that are in force.
+func (v View) Domains() []string { return v.tree.zone.options.Domains }
+
+// domainOf is Zone.DomainOf for wire names.
+func (z *zone) domainOf(wire string) string {
+	var n Name
+	n.Parse([]byte(wire))
+	_, further, _ := z.own(&n)
+	return cmp.Or(further, z.domain)
+}
+
+// move sets n to the first labels of another name, followed by a domain. It returns false if that is too long.
+func (n *Name) move(from *Name, front int, domain string) bool {
+	var b [maxName]byte
+	_, ok := n.Parse(append(append(b[:0], from.wire[:from.starts[front]]...), domain...))
+	return ok
+}
+
+// AppendPTR is Append for a query of type PTR whose targets must be in a given domain, which is a wire name.
+func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, Answer) {
+	if domain != "" && domain != v.tree.zone.domain {
+		if e := v.find(n); e != nil && len(e.pointers) > 0 {
+			return v.appendMoved(msg, e, TypePTR, domain, limit)
+		}
+	}
+	return v.Append(msg, n, TypePTR, limit, 0)
+}
+
+// appendMoved appends the SRV, NS or PTR records of an entry, with their targets moved to a further domain. The data of
+// each such record ends with the uncompressed target, and the owners of the additional records point to the targets.
+func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, limit int) ([]byte, Answer) {
+	const recordHeader = 12
+	s, question, target := e.set(qtype), len(msg), recordHeader
+	if qtype == TypeSRV {
+		target += 6 // priority, weight and port
+	}
+	a, at := Answer{Truncated: !s.whole}, 0
+	moved := map[int]int{} // the offset of each target in msg, by the offset for which it was rendered
+	for ; a.Answers < s.answers; a.Answers++ {
+		start, next := len(msg), NextRecord(s.body, at)
+		msg = append(append(msg, s.body[at:next-len(v.tree.zone.domain)]...), domain...)
+		if len(msg)-start-target > maxName {
+			return msg[:question], Answer{Rcode: RcodeServFail}
+		} else if len(msg) > limit {
+			return msg[:start], Answer{Answers: a.Answers, Truncated: true}
+		}
+		binary.BigEndian.PutUint16(msg[start+recordHeader-2:], uint16(len(msg)-start-recordHeader))
+		moved[headerLen+len(e.name)+4+at+target] = start + target
+		at = next
+	}
+	for range s.extra {
+		next, owner := NextRecord(s.body, at), moved[int(binary.BigEndian.Uint16(s.body[at:])&^0xC000)]
+		if owner < 1<<14 && len(msg)+next-at <= limit {
+			msg = append(binary.BigEndian.AppendUint16(msg, 0xC000|uint16(owner)), s.body[at+2:next]...)
+			a.Extra++
+		}
+		at = next
+	}
+	return msg, a
+}
