@@ -125,6 +125,7 @@ func (n *Node) World() explain.World {
 	}
 	if d := n.cfg.DNS; d != nil {
 		w.Names, w.Zone, w.Resolve = d.table.View(), d.cfg.Zone, n.resolve
+		w.Zone.Options.Domains = d.table.View().Domains()
 		w.DNS, w.LocalDNS = w.Zone.Service, n.cfg.Except[w.Zone.Service]
 		w.Corefile.Resolve = d.server.Directives().Resolve
 	}

@@ -31,7 +31,7 @@ func (w *World) NameOf(n model.ServiceName) string {
 
 // Named returns the Service that has a fully qualified name; nil if there is none.
 func (w *World) Named(name string) *model.Service {
-	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.Domain)
+	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.DomainOf(name))
 	labels := strings.Split(short, ".")
 	if !ok || len(labels) != 2 {
 		return nil
@@ -77,7 +77,7 @@ func (w *World) InServiceRange(a netip.Addr) bool {
 
 // NamespaceOf returns the namespace in a fully qualified name of a Service or pod; empty for other names.
 func (w *World) NamespaceOf(name string) string {
-	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.Domain)
+	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.DomainOf(name))
 	if !ok {
 		return ""
 	}

@@ -128,6 +128,7 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 	}
 	if s.DNS != nil {
 		w.Corefile = readCorefile(s.DNS, table, i)
+		w.Zone.Options.Domains = table.View().Domains()
 	}
 	c := &Cluster{World: w, inventory: i}
 	c.World.Names = names(sync.OnceValue(func() dns.View {

@@ -23,15 +23,16 @@ type lookup struct {
 	to   explain.Destination
 	r    *explain.Result
 
-	unanswering error // why the upstream servers do not answer
-	hidden      error // the name may lead to a namespace whose Services are not known
+	domain      string // the cluster domain, or the further one in which the cluster answers for the name
+	unanswering error  // why the upstream servers do not answer
+	hidden      error  // the name may lead to a namespace whose Services are not known
 }
 
 // Resolve returns the address to which the name of a destination leads, or the headless Service that has the name. If
 // it returns neither, it has ended the explanation.
 func Resolve(c *cause.Cluster, to explain.Destination, r *explain.Result) (addr netip.Addr, headless *model.Service,
 	err error) {
-	l := lookup{Cluster: c, from: r.From, to: to, r: r}
+	l := lookup{Cluster: c, from: r.From, to: to, r: r, domain: c.Zone.Domain}
 	addr, headless = l.run()
 	return addr, headless, l.hidden
 }
@@ -61,6 +62,11 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	}
 	if found.Resolver = res.String(); l.noServer() {
 		return addr, nil
+	}
+	if domain := l.Zone.DomainOf(found.Name); domain != l.domain {
+		if a := l.query(found.Name); l.NamespaceOf(found.Name) != "" || !a.Outside && a.By == "" && a.Rewritten == "" {
+			l.domain = domain
+		}
 	}
 	for _, name := range res.searched(l.to.Name) {
 		a := l.query(name)
@@ -247,7 +253,7 @@ func (l *lookup) notOurs(res resolver) {
 // isOutside reports whether a name looks like one outside the cluster: its last label names no namespace.
 func (l *lookup) isOutside(name string) bool {
 	i := strings.LastIndexByte(name, '.')
-	return i >= 0 && name[i:] != ".svc" && !strings.HasSuffix(name, "."+l.Zone.Domain) &&
+	return i >= 0 && name[i:] != ".svc" && !strings.HasSuffix(name, "."+l.domain) &&
 		!l.Snapshot.HasNamespace(name[i+1:])
 }
 

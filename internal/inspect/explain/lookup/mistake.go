@@ -79,7 +79,7 @@ func (l mistake) belowMissingService() bool {
 	return strings.Count(name, ".") == 1 && l.from.Namespace != "" && l.isOutside(name) && l.Pods != nil &&
 		slices.ContainsFunc(l.Pods.In(l.from.Namespace), func(p model.Pod) bool {
 			return p.Hostname+"."+p.Subdomain == name
-		}) && l.podName(name+"."+l.from.Namespace+".svc."+l.Zone.Domain)
+		}) && l.podName(name+"."+l.from.Namespace+".svc."+l.domain)
 }
 
 // unknown ends at a name outside the cluster that has no address.
@@ -109,14 +109,14 @@ func (l mistake) meant(steps []explain.Step) string {
 	for i, s := range steps {
 		names[i] = s.Name
 	}
-	if strings.HasSuffix(asked, ".pod."+l.Zone.Domain) || strings.HasSuffix(asked, ".svc."+l.Zone.Domain) {
+	if strings.HasSuffix(asked, ".pod."+l.domain) || strings.HasSuffix(asked, ".svc."+l.domain) {
 		return asked
 	}
 	if len(labels) > 1 &&
 		l.Snapshot.Service(model.ServiceName{Namespace: l.from.Namespace, Name: labels[len(labels)-1]}) != nil {
 		return names[0]
 	}
-	for _, suffix := range []string{"", "." + l.Zone.Domain, ".svc." + l.Zone.Domain} {
+	for _, suffix := range []string{"", "." + l.domain, ".svc." + l.domain} {
 		if name := asked + suffix; slices.Contains(names, name) && l.isService(name) {
 			return name
 		}
@@ -126,13 +126,13 @@ func (l mistake) meant(steps []explain.Step) string {
 
 // isService reports whether a name has the form SERVICE.NAMESPACE.svc.DOMAIN, or lies below such a name.
 func (l mistake) isService(name string) bool {
-	short, ok := strings.CutSuffix(name, ".svc."+l.Zone.Domain)
+	short, ok := strings.CutSuffix(name, ".svc."+l.domain)
 	return ok && strings.Contains(short, ".")
 }
 
 // misspelled explains a name that works after a usual correction. It returns false for other names.
 func (l mistake) misspelled() bool {
-	name, svc := l.r.Lookup.Name, ".svc."+l.Zone.Domain
+	name, svc := l.r.Lookup.Name, ".svc."+l.domain
 	if p := l.from.Pod; p != nil && slices.Contains(p.Containers, name) && l.Named(name+"."+p.Namespace+svc) == nil {
 		l.r.NoName("%s is a container of the client's own pod, and containers have no names in DNS", name)
 		l.r.Advise("connect to localhost: the containers of a pod share its network")
@@ -145,11 +145,11 @@ func (l mistake) misspelled() bool {
 		return true
 	}
 	var short, why string
-	if before, domain, ok := strings.Cut(name, ".svc."); ok && domain != l.Zone.Domain {
-		short, why = before, fmt.Sprintf("the domain of this cluster is %s, not %s", l.Zone.Domain, domain)
-	} else if before, ok := strings.CutSuffix(name, ".pod."+l.Zone.Domain); ok {
+	if before, domain, ok := strings.Cut(name, ".svc."); ok && domain != l.domain {
+		short, why = before, fmt.Sprintf("the domain of this cluster is %s, not %s", l.domain, domain)
+	} else if before, ok := strings.CutSuffix(name, ".pod."+l.domain); ok {
 		short, why = before, "the names below .pod are only addresses with dashes; other names are below .svc"
-	} else if before, ok := strings.CutSuffix(name, "."+l.Zone.Domain); ok && !strings.HasSuffix(name, svc) {
+	} else if before, ok := strings.CutSuffix(name, "."+l.domain); ok && !strings.HasSuffix(name, svc) {
 		short, why = before, "the name lacks .svc between the namespace and the cluster's domain"
 	} else {
 		return false
@@ -165,7 +165,7 @@ func (l mistake) misspelled() bool {
 // podName explains a name without an address that was meant for a pod or a workload. It returns false for other names.
 // name is fully qualified, below the domain of Services.
 func (l mistake) podName(name string) bool {
-	short, _ := strings.CutSuffix(name, ".svc."+l.Zone.Domain)
+	short, _ := strings.CutSuffix(name, ".svc."+l.domain)
 	labels := strings.Split(short, ".")
 	if l.Pods == nil || short == name || len(labels) < 2 || len(labels) > 3 {
 		return false

@@ -52,7 +52,8 @@ func (t approach) toGateway() (done bool, err error) {
 
 // inCluster reports whether the destination has a name that only the cluster's DNS can answer for.
 func (t approach) inCluster() bool {
-	return strings.HasSuffix(t.to.Host(), "."+t.Zone.Domain) || strings.HasSuffix(t.to.Host(), ".svc")
+	host := t.to.Host()
+	return strings.HasSuffix(host, "."+t.Zone.Domain) || strings.HasSuffix(host, ".svc") || t.NamespaceOf(host) != ""
 }
 
 // nameToGateway continues at a Gateway if the name has no address, and a route has it.
