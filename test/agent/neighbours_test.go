@@ -53,7 +53,7 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	netnstest.Run(t, client, "ip", "link", "set", lanNode(second), "down")
 	c.expect("doctor", 1, "its link eth1 has no carrier")
 	c.expect("explain "+lanAddress+":80 --from lan", 4, "its link eth1 has no carrier")
-	if got := c.nodes[first].get("http://127.0.0.1:10249/metrics"); !strings.Contains(got, "minato_address_unannounced{") {
+	if got := c.nodes[first].get("127.0.0.1:10249/metrics"); !strings.Contains(got, "minato_address_unannounced{") {
 		t.Error("the metric of the alert is missing")
 	}
 
