@@ -19,8 +19,10 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// keepAlive detects a dead connection to the API after 15 s. Go's defaults take minutes.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 5 * time.Second, Count: 2}
+// deadAfter is the silence that ends a connection to the API. Go's defaults take minutes.
+const deadAfter = 15 * time.Second
+
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: deadAfter / 3, Interval: deadAfter / 3, Count: 2}
 
 // Servers connects an agent to the API servers of its cluster. Its methods may be called from any goroutine.
 //
@@ -102,11 +104,11 @@ func (s *Servers) lastTried() string {
 // dial connects to the first address that answers.
 func (s *Servers) dial(ctx context.Context, network string, addresses []string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: 5 * time.Second, KeepAliveConfig: keepAlive,
-		Control: func(_, address string, _ syscall.RawConn) error {
+		Control: func(_, address string, c syscall.RawConn) error {
 			if at, err := netip.ParseAddrPort(address); err == nil && s.Connecting != nil {
 				s.Connecting(at)
 			}
-			return nil
+			return limitUnacknowledged(c)
 		}}
 	var errs []error
 	for _, address := range addresses {

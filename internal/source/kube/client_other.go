@@ -1,0 +1,7 @@
+//go:build !linux
+
+package kube
+
+import "syscall"
+
+func limitUnacknowledged(syscall.RawConn) error { return nil }
