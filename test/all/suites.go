@@ -32,8 +32,8 @@ func suites(top string) ([]suite, error) {
 	guests, errGuests := functions(top, "Test", "test/vm")
 	stresses, errStresses := functions(top, "Test", "test/stress/instance")
 	fuzzers, errFuzzers := functions(top, "Fuzz", ".*")
-	updates := []string{"TestUpdate", "TestWeek"}                 // they start from earlier releases
-	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool { // the first two have targets of their own
+	updates := []string{"TestUpdate", "TestWeek", "TestControlPlanes"} // they start from earlier releases
+	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool {      // the first two have targets of their own
 		return name == "TestConformance" || name == "TestGatewayConformance" || name == "TestTable" ||
 			slices.Contains(updates, name)
 	})

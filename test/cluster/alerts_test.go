@@ -58,6 +58,10 @@ func TestAlerts(t *testing.T) {
 		{fmt.Sprintf(front, `"x"`), fmt.Sprintf(front, "null"), "does not select the pods", "IngressUnreachable"},
 		{own + "scale deployment minato-controller --replicas=0", own + "scale deployment minato-controller --replicas=1",
 			"no pod of minato-controller is ready", "NoAllocator"},
+		{own + "delete rolebinding minato-ingress-pods", own + "create rolebinding minato-ingress-pods " +
+			"--role=minato-ingress-pods --serviceaccount=minato-system:minato-ingress", "have no leader", "NoLeader"},
+		{own + "delete serviceaccount minato-ingress; " + own + "create serviceaccount minato-ingress",
+			own + "rollout restart deployment minato-ingress", "a new pod gets new credentials", "Fault"},
 		{pools + "delete l2advertisement default", pool, "no node announces " + c.address, "AddressUnannounced"},
 		{"kubectl create service loadbalancer more --tcp=80", "kubectl delete service more", "pool default is full",
 			"PoolFull"},

@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -48,7 +49,8 @@ func NewWith(t testing.TB, layout Layout, images ...string) *Cluster {
 	t.Helper()
 	need.Privileges(t)
 	expectPackages(t)
-	c := &Cluster{layout: layout, client: fromConda(t, "kubectl"), name: fmt.Sprint(prefix, os.Getpid())}
+	layout.Version = cmp.Or(layout.Version, kubernetesVersion)
+	c := &Cluster{layout: layout, client: fromConda(t, "kubectl", layout.Version), name: fmt.Sprint(prefix, os.Getpid())}
 	c.bin = build(t, "build", "tool")
 	buildPrograms(t)
 	sweep(t)
@@ -74,15 +76,25 @@ func NewWith(t testing.TB, layout Layout, images ...string) *Cluster {
 		c.installNode(t, m)
 	}
 	c.initAndJoin(t)
-	for _, m := range c.members() {
-		c.startPodNetwork(t, m)
+	switch {
+	case !layout.Flannel:
+		for _, m := range c.members() {
+			c.startPodNetwork(t, m)
+		}
+		c.awaitNodes(t)
+	case layout.Addons:
+		c.StartFlannel(t)
 	}
-	c.Kubectl(t, "wait", "--for=condition=Ready", "node", "--all", "--timeout=3m")
 	if layout.Addons {
 		c.awaitAddon(t, "kube-proxy")
 		c.awaitAddon(t, "coredns")
 	}
 	return c
+}
+
+func (c *Cluster) awaitNodes(t testing.TB) {
+	t.Helper()
+	c.Kubectl(t, "wait", "--for=condition=Ready", "node", "--all", "--timeout=3m")
 }
 
 func (c *Cluster) addMachine(t testing.TB, h Host) *Machine {

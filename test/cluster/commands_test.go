@@ -15,12 +15,10 @@ import (
 // workload crashes in turn on one node.
 func TestFiveCommands(t *testing.T) {
 	layout := Default
-	layout.Compact, layout.Addons = true, true
+	layout.Compact, layout.Addons, layout.Flannel = true, true, true
 	c := NewWith(t, layout, "nginx:1.12")
 	c.pushAgent(t)
-	c.Kubectl(t, "apply", "--filename=testdata/web.yaml")
-	c.awaitPods(t, time.Time{})
-	c.expectKubeDNS(t)
+	c.startWeb(t)
 	services := c.ways(t, "web", clusterIP, nodePort)
 
 	c.losslessly(t, "check, install, switch and verify", services, func() {
@@ -37,6 +35,17 @@ func TestFiveCommands(t *testing.T) {
 		c.helm(t, "uninstall", "minato", "--namespace=minato-system")
 	})
 	c.expectNoTables(t)
+}
+
+// startWeb waits until the Service web and DNS work on every node.
+func (c *Cluster) startWeb(t *testing.T) {
+	t.Helper()
+	c.Kubectl(t, "apply", "--filename=testdata/web.yaml")
+	c.awaitPods(t, time.Time{})
+	c.expectKubeDNS(t)
+	for _, n := range c.Nodes {
+		n.Eventually(t, "curl", "-sf", "-m", "2", clusterIP)
+	}
 }
 
 // crashWorkloads keeps each workload down for a while on a node that has all three. The others must go on there.

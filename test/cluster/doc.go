@@ -11,7 +11,7 @@
 //
 // Each of the five is a Machine: namespaces that make it a computer of its own for the programs on it. It ends with its
 // test, even if the test is killed. All images come from a registry on the machine outside, which is no Node. A Layout
-// chooses other nodes, kubeadm's add-ons, dual stack or another pod network.
+// chooses other nodes, kubeadm's add-ons, dual stack, several control planes or the real Flannel.
 //
 // TestTable compares minato with kube-proxy and CoreDNS. In most other tests, clients use the Services all the time
 // while the test changes something, and no connection may fail; see clients_test.go.

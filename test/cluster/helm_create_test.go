@@ -13,7 +13,7 @@ import (
 
 // TestTheChartOfHelmCreateGetsRequestsByItsHTTPRoute runs on `minato up`. It is in this package, which has Helm.
 func TestTheChartOfHelmCreateGetsRequestsByItsHTTPRoute(t *testing.T) {
-	helm, chart := fromConda(t, "helm"), t.TempDir()+"/shop"
+	helm, chart := fromConda(t, "helm", kubernetesVersion), t.TempDir()+"/shop"
 	w := world.Start(t, world.Config{Images: []string{"nginx"}})
 	if r := w.Shell(".", `kubectl apply -f - <<END
 apiVersion: gateway.networking.k8s.io/v1

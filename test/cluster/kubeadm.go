@@ -14,7 +14,7 @@ import (
 var kubeadmTemplate string
 
 // ignoredChecks are kubeadm's checks of the real machine, which need not be a good node.
-const ignoredChecks = "SystemVerification,NumCPU,Mem,Swap"
+const ignoredChecks = "SystemVerification,NumCPU,Mem,Swap,FileExisting-conntrack"
 
 // kubeadmConfig writes kubeadm's configuration, with more flags for the API server, and returns the flag that names it.
 func (c *Cluster) kubeadmConfig(t testing.TB, apiFlags ...string) string {
@@ -51,6 +51,12 @@ func (c *Cluster) initAndJoin(t testing.TB) {
 	if !c.layout.Addons {
 		args = append(args, "--skip-phases=addon/kube-proxy,addon/coredns")
 	}
+	var asControlPlane []string
+	if c.layout.Endpoint != "" {
+		c.Configure(t, c.startKeepalived)
+		key := "--certificate-key=" + strings.Repeat("ab", 32) // as in the configuration
+		args, asControlPlane = append(args, "--upload-certs"), []string{"--control-plane", key}
+	}
 	c.Kubeadm(t, args...)
 	c.Control.Run(t, "cp", "/etc/kubernetes/pki/ca.crt", c.certificate())
 	join := strings.Fields(c.Kubeadm(t, "token", "create", "--print-join-command",
@@ -58,8 +64,11 @@ func (c *Cluster) initAndJoin(t testing.TB) {
 	join = join[slices.Index(join, "join"):]
 	for _, m := range c.members() {
 		if m != c.Control {
-			m.Run(t, slices.Concat([]string{c.program(t, "kubeadm")}, join,
+			m.Run(t, slices.Concat([]string{c.program(t, "kubeadm")}, join, asControlPlane,
 				[]string{"--ignore-preflight-errors=" + ignoredChecks})...)
+		}
+		if m != c.Control && asControlPlane != nil {
+			c.Kubectl(t, "taint", "node", m.Name, "node-role.kubernetes.io/control-plane-")
 		}
 		c.assignPodRanges(t, m)
 	}

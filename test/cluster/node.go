@@ -97,7 +97,9 @@ func (c *Cluster) Reboot(t testing.TB, m *Machine) {
 	m.boot(t)
 	c.plugIn(t, m)
 	c.startRuntime(t, m)
-	c.startPodNetwork(t, m)
+	if !c.layout.Flannel {
+		c.startPodNetwork(t, m)
+	}
 	for _, setup := range c.setups {
 		setup(t, m)
 	}

@@ -78,10 +78,10 @@ func (c *Cluster) startPodNetwork(t testing.TB, m *Machine) {
 		}
 	}
 	m.Run(t, "sh", "-ec", script.String())
-	m.WriteFile(t, "/etc/cni/net.d/10-pods.conflist", c.cniConfig(t, m))
+	c.configureCNI(t, m)
 }
 
-func (c *Cluster) cniConfig(t testing.TB, m *Machine) string {
+func (c *Cluster) configureCNI(t testing.TB, m *Machine) {
 	t.Helper()
 	type subnet struct {
 		Subnet netip.Prefix `json:"subnet"`
@@ -106,7 +106,7 @@ func (c *Cluster) cniConfig(t testing.TB, m *Machine) string {
 	if c.layout.OwnIPAM {
 		link = `"type": "ptp"`
 	}
-	return fmt.Sprintf(`{"name": "pods", "cniVersion": "1.0.0", "plugins": [
+	m.WriteFile(t, "/etc/cni/net.d/10-pods.conflist", fmt.Sprintf(`{"name": "pods", "cniVersion": "1.0.0", "plugins": [
   {%s, "mtu": 1450, "ipam": %s},
-  {"type": "portmap", "capabilities": {"portMappings": true}}]}`, link, text)
+  {"type": "portmap", "capabilities": {"portMappings": true}}]}`, link, text))
 }

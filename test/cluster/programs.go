@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// kubernetesVersion is that of the programs from conda-forge.
-const kubernetesVersion = "1.34.3"
+// The versions of Kubernetes from conda-forge: the usual one, and the oldest that is tested.
+const kubernetesVersion, oldestVersion = "1.34.3", "1.31.4"
 
 // cacheDir returns the folder for the programs of clusters, with a slash at its end.
 func cacheDir(t testing.TB) string {
@@ -38,15 +38,15 @@ func expectPackages(t testing.TB) {
 
 // fromConda returns the path of a program of Kubernetes, of helm, or of helm3. The folder $KUBERNETES comes first.
 // Otherwise the program is that of conda-forge, which is installed at the first need.
-func fromConda(t testing.TB, name string) string {
+func fromConda(t testing.TB, name, version string) string {
 	t.Helper()
 	if dir := os.Getenv("KUBERNETES"); dir != "" {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return filepath.Join(dir, name)
 		}
 	}
-	env := cacheDir(t) + "kubernetes-" + kubernetesVersion
-	packages := []string{"kubernetes-server=" + kubernetesVersion, "kubernetes-client=" + kubernetesVersion,
+	env := cacheDir(t) + "kubernetes-" + version
+	packages := []string{"kubernetes-server=" + version, "kubernetes-client=" + version,
 		"kubernetes-helm=4"}
 	if name == "helm3" {
 		env, name, packages = cacheDir(t)+name, "helm", []string{"kubernetes-helm=3"}
@@ -75,7 +75,7 @@ func fromConda(t testing.TB, name string) string {
 func (c *Cluster) program(t testing.TB, name string) string {
 	t.Helper()
 	if strings.HasPrefix(name, "kube") || strings.HasPrefix(name, "helm") {
-		return fromConda(t, name)
+		return fromConda(t, name, c.layout.Version)
 	}
 	return c.bin + name
 }
@@ -89,8 +89,9 @@ func build(t testing.TB, verb string, packages ...string) string {
 	return cacheDir(t)
 }
 
-// buildPrograms builds testdata/programs into cacheDir. Their module is written here, with minato's version of every
-// module that both need. So they share most of their compiled packages with minato, and no go.mod has to follow it.
+// buildPrograms builds testdata/programs and Flannel into cacheDir. Their module is written here, with minato's
+// version of every module that both need. So they share most of their compiled packages with minato, and no go.mod has
+// to follow it.
 func buildPrograms(t testing.TB) {
 	t.Helper()
 	type module struct{ Path, Version string }
@@ -109,7 +110,7 @@ func buildPrograms(t testing.TB) {
 	text := "module programs\ngo " + minato.Go + `
 require github.com/coredns/coredns v1.15.0
 require github.com/cloudnativelabs/kube-router/v2 v2.1.0
-`
+require ` + flannelModule + "\n"
 	for _, m := range minato.Require {
 		if version := replaced[m.Path]; version != "" {
 			m.Version = version
@@ -130,6 +131,7 @@ require github.com/cloudnativelabs/kube-router/v2 v2.1.0
 	if err := os.CopyFS(source, os.DirFS("testdata/programs")); err != nil {
 		t.Fatal(err)
 	}
+	writeFile(t, source+"/flanneld/main.go", flannelMain(t), 0o644)
 	writeFile(t, source+"/go.mod", text, 0o644)
 	writeFile(t, source+"/go.sum", readFile(t, "../../go.sum"), 0o644)
 	goCommand(t, "build", "-C", source, "-mod=mod", "-ldflags", "-s -w", "-o", cacheDir(t), "./...")

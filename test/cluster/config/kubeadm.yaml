@@ -3,11 +3,13 @@ kind: InitConfiguration
 nodeRegistration:
   ignorePreflightErrors: [{{.Ignored}}]
   {{if .Compact}}taints: []{{end}}
+certificateKey: abababababababababababababababababababababababababababababababab
 timeouts: {controlPlaneComponentHealthCheck: 10m, kubernetesAPICall: 5m} # for busy machines
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: {{.Version}}
+controlPlaneEndpoint: "{{.Endpoint}}"
 encryptionAlgorithm: ECDSA-P256 # RSA keys take seconds
 networking:
   podSubnet: "{{.PodCIDR}}{{if .DualStack}},{{.PodCIDR6}}{{end}}"
@@ -23,9 +25,9 @@ apiServer:
   {{- end}}
   extraVolumes: [{name: test, hostPath: "{{.Dir}}", mountPath: "{{.Dir}}"}]
 controllerManager:
-  extraArgs: [{name: leader-elect, value: "false"}]
+  extraArgs: [{name: leader-elect, value: "{{ne .Endpoint ``}}"}]
 scheduler:
-  extraArgs: [{name: leader-elect, value: "false"}]
+  extraArgs: [{name: leader-elect, value: "{{ne .Endpoint ``}}"}]
 ---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
