@@ -111,6 +111,29 @@ func TestRevertIsNotUndoneTowardsPodsThatDoNotRun(t *testing.T) {
 	}
 }
 
+func TestRevertRemovesTheRulesOfDeadAgentsBeforeItMovesDNS(t *testing.T) {
+	for _, layout := range []string{"plain", "with a pool"} {
+		bubble(t, layout, func(t *testing.T) {
+			w := newWorld(t, layouts[layout]...)
+			w.run(Switch)
+			time.Sleep(time.Hour)
+			w.set(func() {
+				w.outage, w.stuck = true, agent
+				w.delete(slices.DeleteFunc(w.pods(), func(p corev1.Pod) bool { return p.Labels[survey.NameLabel] != agent }))
+			})
+			w.state()
+			onlyDNS := w.config(Revert)
+			onlyDNS.Components = []survey.Component{survey.DNS}
+			wantError(t, Run(background, onlyDNS), "revert the proxy too")
+			w.run(Revert)
+			_, later, _ := strings.Cut(w.log.String(), "proxy: done; kube-proxy serves")
+			if !strings.Contains(later, "dns: done; CoreDNS serves") || strings.Contains(w.state()["rules"], agent) {
+				t.Errorf("the state is %v, after:\n%s", w.state(), &w.log)
+			}
+		})
+	}
+}
+
 // The kubelet tries again, and a `helm upgrade` may just have corrected the image.
 func TestSwitchWaitsForPodsThatCannotStartYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -150,6 +150,9 @@ func (m *mover) preflight(ctx context.Context, components []survey.Component) (p
 	if _, err := m.probes.chooseNodes(nil); err != nil {
 		return nil, err
 	}
+	if components, err = m.staleRulesFirst(components); err != nil {
+		return nil, err
+	}
 	for _, component := range components {
 		classes := []string{""}
 		if component == survey.Ingress {

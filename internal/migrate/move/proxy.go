@@ -54,6 +54,31 @@ func (m *mover) planProxy() (plan, error) {
 	return p, nil
 }
 
+// staleRulesFirst lets a revert begin with the proxy if agents are dead. Their rules come before kube-proxy's, and
+// would go on sending queries to the DNS pods that the revert replaces.
+func (m *mover) staleRulesFirst(order []survey.Component) ([]survey.Component, error) {
+	c, last := m.cluster, len(order)-1
+	stale := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool { return !m.agentDied(node) })
+	switch {
+	case m.Direction == Switch || len(stale) == 0 || c.Down(survey.DNSName) || !slices.Contains(order, survey.DNS) ||
+		!slices.ContainsFunc(c.Agents(), c.AgentsProxy):
+	case order[last] == survey.Proxy:
+		m.say("no agent is ready on %s, so the proxy goes back first", survey.Some(stale))
+		return slices.Concat(order[last:], order[:last]), nil
+	case !m.Force:
+		return nil, fmt.Errorf("no agent is ready on %s, so these nodes would not find the pods of CoreDNS; repair the "+
+			"agents, revert the proxy too, or insist with --force", survey.Some(stale))
+	}
+	return order, nil
+}
+
+// agentDied reports whether a node had no ready agent before this move, but may have the rules of one.
+func (m *mover) agentDied(node string) bool {
+	pods := m.cluster.MinatoPods.AgentsOn(node)
+	return (len(pods) > 0 || !survey.AnyRuns(m.cluster.KubeProxies())) && !m.cluster.AgentNeverStarted(node) &&
+		!slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return podReady(*p) })
+}
+
 // checkProxy returns an error if there is no program to move to.
 func (m *mover) checkProxy(agents *proxy) error {
 	c := m.cluster
@@ -201,7 +226,7 @@ func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
 			p.cleaner.skip(node, err)
 			return nil
 		}
-		if err != nil || len(p.keep) == 0 {
+		if err != nil || len(p.keep) == 0 || p.agentDied(node) {
 			return err
 		}
 		return p.awaitPod(ctx, node)

@@ -60,17 +60,18 @@ func (c *Cluster) Down(workload string) bool {
 		slices.ContainsFunc(pods, stuck) && !slices.ContainsFunc(pods, runs)
 }
 
-func (all Pods) agentsOn(node string) []*corev1.Pod {
+// AgentsOn returns the pods of the agents on a node.
+func (all Pods) AgentsOn(node string) []*corev1.Pod {
 	return slices.DeleteFunc(all.podsOf(AgentName), func(p *corev1.Pod) bool { return p.Spec.NodeName != node })
 }
 
 // AgentRuns reports whether an agent runs on a node.
-func (all Pods) AgentRuns(node string) bool { return slices.ContainsFunc(all.agentsOn(node), runs) }
+func (all Pods) AgentRuns(node string) bool { return slices.ContainsFunc(all.AgentsOn(node), runs) }
 
 // AgentNeverStarted reports whether a node's first agent is still pending. A pod that is much younger than its
 // DaemonSet may have replaced one that has written rules.
 func (c *Cluster) AgentNeverStarted(node string) bool {
-	pods := c.MinatoPods.agentsOn(node)
+	pods := c.MinatoPods.AgentsOn(node)
 	return len(pods) == 1 && pods[0].Status.Phase == corev1.PodPending &&
 		slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
 			return pods[0].CreationTimestamp.Sub(d.CreationTimestamp.Time).Abs() < time.Minute
