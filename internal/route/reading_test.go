@@ -126,6 +126,11 @@ func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 	if r := lookup(twoCAs, "x", table.Path{Match: "/p"}).Rule; r != nil {
 		t.Errorf("the snippet of a host with two CAs runs: %s", r)
 	}
+	one, two := certified("one", taken("a1", "x Prefix /a web")), certified("two", taken("a2", "x Prefix /b web"))
+	one.OtherController, two.OtherController = true, true
+	if r := routeOf(t, New(snapshot(one, two)), "x/b"); !r.Closed() {
+		t.Errorf("in the class of another program, the first CA opens %s", r)
+	}
 	for name, c := range map[string]struct {
 		first, second *model.Ingress
 		closed        bool

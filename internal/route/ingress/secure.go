@@ -54,7 +54,7 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 		case chosen == nil:
 			chosen, by = a, i
 		case a.Equal(*chosen):
-		case ofNginx(i) && ofNginx(by) && (byNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
+		case i.Adopted && by.Adopted && (byNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
 			// ingress-nginx chooses i, so the stricter of the two counts.
 			if a.Includes(*chosen) {
 				chosen, by = a, i
