@@ -1,7 +1,10 @@
 package heartbeat
 
 import (
+	"cmp"
 	"encoding/json"
+	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -17,18 +20,26 @@ type linkReport struct {
 	links *model.LANLinks
 }
 
-// reportLinks puts the links first that are down and have a network, and leaves out those that do not fit.
-func reportLinks(links model.LANLinks) linkReport {
+// encodeLinks leaves out the links that do not fit, in an order that makes no working network look unplugged.
+func encodeLinks(links model.LANLinks) string {
 	if !slices.ContainsFunc(links, func(l model.LANLink) bool { return l.Down }) {
-		return linkReport{}
+		return ""
 	}
-	links = slices.Clone(links)
-	slices.SortStableFunc(links, func(a, b model.LANLink) int {
-		return model.CompareBool(b.Down && b.Networks != nil, a.Down && a.Networks != nil)
+	var lost []netip.Prefix
+	for _, l := range links {
+		if l.Down {
+			lost = append(lost, l.Networks...)
+		}
+	}
+	matters := func(l model.LANLink) bool {
+		return slices.ContainsFunc(l.Networks, func(n netip.Prefix) bool { return slices.ContainsFunc(lost, n.Overlaps) })
+	}
+	links = slices.SortedStableFunc(slices.Values(links), func(a, b model.LANLink) int {
+		return cmp.Or(model.CompareBool(matters(b), matters(a)), model.CompareBool(a.Down, b.Down))
 	})
 	for ; ; links = links[:len(links)-1] {
 		if text, _ := json.Marshal(links); len(text) <= maxLinks { // these types cannot fail
-			return linkReport{string(text), &links}
+			return string(text)
 		}
 	}
 }
@@ -43,29 +54,45 @@ func (r linkReport) update(text string) linkReport {
 	return r
 }
 
-func (r linkReport) isDown(name string) bool {
-	return r.links != nil && slices.ContainsFunc(*r.links, func(l model.LANLink) bool { return l.Down && l.Name == name })
+// ownLinks reports the loss of a carrier at once, and its return late. So a loose cable does not move addresses back
+// and forth.
+type ownLinks struct {
+	links    model.LANLinks
+	returned map[string]returnedLink // by name
+	report   linkReport
+	outdated bool // links have changed since report
 }
 
-// ownLinks reports the loss of a carrier at once, and other changes late. So a loose cable does not move addresses
-// back and forth.
-type ownLinks struct {
-	current, next linkReport
-	due           time.Time // of next
+type returnedLink struct {
+	down  model.LANLink
+	until time.Time
 }
 
 func (o *ownLinks) set(links model.LANLinks, now time.Time) {
-	o.next, o.due = reportLinks(links), now.Add(hold)
-	if slices.ContainsFunc(links, func(l model.LANLink) bool { return l.Down && !o.current.isDown(l.Name) }) {
-		o.current = o.next
+	if o.returned == nil {
+		o.returned = map[string]returnedLink{}
 	}
+	for _, l := range o.links {
+		if l.Down {
+			o.returned[l.Name] = returnedLink{l, now.Add(hold)}
+		}
+	}
+	o.links, o.outdated = links, true
 }
 
 func (o *ownLinks) at(now time.Time) linkReport {
-	if !now.Before(o.due) {
-		o.current = o.next
+	held := len(o.returned)
+	maps.DeleteFunc(o.returned, func(_ string, r returnedLink) bool { return !now.Before(r.until) })
+	if o.outdated || len(o.returned) < held {
+		links := slices.Clone(o.links)
+		for i, l := range links {
+			if r, ok := o.returned[l.Name]; ok {
+				links[i] = r.down
+			}
+		}
+		o.report, o.outdated = o.report.update(encodeLinks(links)), false
 	}
-	return o.current
+	return o.report
 }
 
 // SetLinks tells the other agents about the links of this node, if one of them is down.

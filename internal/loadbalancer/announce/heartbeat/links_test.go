@@ -47,7 +47,8 @@ func TestLinksAreSentOnlyWhileNoOlderAgentIsHeard(t *testing.T) {
 	expect("without it", time.Second, "3 2", all[1])
 	h.SetLinks(model.LANLinks{{Name: "eth1"}})
 	expect("just after the link is back", hold/2, "3 2", all[1])
-	expect("later", hold, "2 2", all[1])
+	h.SetLinks(model.LANLinks{{Name: "eth1"}, {Name: "eth2"}})
+	expect("later, although another link has come", hold/2, "2 2", all[1])
 }
 
 func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {
@@ -56,8 +57,12 @@ func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {
 		links = append(links, model.LANLink{Name: fmt.Sprint("vlan", i), Down: i == 199,
 			Networks: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/16", i))}})
 	}
-	m, ok := parse(message{name: strings.Repeat("n", maxName), links: reportLinks(links).text}.seal(newSigner(nil)))
+	m, ok := parse(message{name: strings.Repeat("n", maxName), links: encodeLinks(links)}.seal(newSigner(nil)))
 	if got := (linkReport{}).update(m.links).links.Unplugged(netip.MustParseAddr("10.199.0.1"), nil); got != "vlan199" || !ok {
 		t.Errorf("got %q, %t", got, ok)
+	}
+	text := encodeLinks(append(links, model.LANLink{Name: "spare", Networks: links[199].Networks}))
+	if got := (linkReport{}).update(text).links.Unplugged(netip.MustParseAddr("10.199.0.1"), nil); got != "" {
+		t.Errorf("with a spare link, got %q", got)
 	}
 }

@@ -118,8 +118,7 @@ func awaitEvents(events *os.File) {
 	}
 }
 
-// listLinks returns the Ethernet links that speak for themselves, as ports of a bridge or a bond do not. Those that are
-// switched off count only if the last list has them.
+// listLinks returns the Ethernet links that speak for themselves, as ports of a bridge or a bond do not.
 func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err error) {
 	var links []netlink.Link
 	var addrs []netlink.Addr
@@ -142,7 +141,7 @@ func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err e
 	for _, link := range links {
 		a := link.Attrs()
 		up, before := a.Flags&net.FlagUp != 0, slices.IndexFunc(last, func(l Link) bool { return l.Index == a.Index })
-		if a.EncapType != "ether" || len(a.HardwareAddr) != len(MAC{}) || !up && before < 0 {
+		if a.EncapType != "ether" || len(a.HardwareAddr) != len(MAC{}) {
 			continue
 		}
 		l := Link{Name: a.Name, Index: a.Index, MAC: MAC(a.HardwareAddr), Addrs: byLink[a.Index]}
