@@ -165,7 +165,8 @@ func (a *agent) start() (err error) {
 		if a.ownNode.suffices(ctx, a.ranges.flagged) {
 			kinds.OwnNode, kinds.AllNodes = a.NodeName, a.ownNode.outgrown
 		}
-		return (&kube.APIAddrs{Client: client, Builder: a.builder, More: a.APIServers}).Run(ctx, kinds)
+		api := kube.APIAddrs{Client: client, Builder: a.builder, More: a.APIServers, Log: a.Log, FirstLookup: nodeTime / 2}
+		return api.Run(ctx, kinds)
 	})
 	if !a.ComponentsChosen {
 		a.Run("rights", func(ctx context.Context) error { return a.checkRights(ctx, components) })

@@ -157,7 +157,9 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	}
 	w.Run("source", func(ctx context.Context) error {
 		if kinds.LoadBalancing {
-			return (&kube.APIAddrs{Client: client, Builder: w.builder, More: w.APIServers}).Run(ctx, kinds)
+			api := kube.APIAddrs{Client: client, Builder: w.builder, More: w.APIServers, Log: w.Log,
+				FirstLookup: kube.LongLookup}
+			return api.Run(ctx, kinds)
 		}
 		return kube.Run(ctx, client, w.builder, kinds)
 	})

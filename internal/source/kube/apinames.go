@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
@@ -56,15 +57,26 @@ type APIAddrs struct {
 	Client  kubernetes.Interface
 	Builder *source.Builder
 	More    []string // hosts with ports that the administrator has named
+	Log     *slog.Logger
+	// FirstLookup limits the wait for names at the start. It is short in an agent, whose resolver may be behind a Service.
+	FirstLookup time.Duration
 
 	known  map[string][]netip.Addr // by host; they stay if a look-up fails
 	failed bool
 }
 
+// LongLookup leaves a resolver the time to try its other servers.
+const LongLookup = 30 * time.Second
+
 // Run is the function Run, with addresses that are known before the first Service can get one.
 func (a *APIAddrs) Run(ctx context.Context, kinds Kinds) error {
-	var unreachable *url.Error
-	for errors.As(a.read(ctx), &unreachable) {
+	for failures := 0; failures < 5; { // of an API that answers; without one, Run could not begin either
+		err := a.read(ctx, a.FirstLookup)
+		if err == nil || apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
+			break
+		} else if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
+			failures++
+		}
 		if wake.Sleep(ctx, time.Second) != nil {
 			return nil
 		}
@@ -82,26 +94,27 @@ func (a *APIAddrs) Run(ctx context.Context, kinds Kinds) error {
 			if wake.Sleep(ctx, pause) != nil {
 				return
 			}
-			_ = a.read(ctx) // it sets failed
+			_ = a.read(ctx, LongLookup) // it sets failed
 		}
 	})
 	return Run(ctx, a.Client, a.Builder, kinds)
 }
 
 // read returns only the errors of the API.
-func (a *APIAddrs) read(ctx context.Context) error {
+func (a *APIAddrs) read(ctx context.Context, lookupTimeout time.Duration) error {
 	names, err := APINames(AsOptional(ctx), a.Client)
 	known := map[string][]netip.Addr{}
 	if a.failed = err != nil; a.failed {
 		maps.Copy(known, a.known)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // the resolver may be behind a Service
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	for _, name := range slices.Concat(names, a.More) {
 		host, _, _ := net.SplitHostPort(name)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if known[host] = addrs; err != nil {
 			known[host], a.failed = a.known[host], true
+			a.Log.Warn("cannot resolve a name of the API; make sure that no pool has its address", "error", err)
 		}
 	}
 	var all []netip.Addr
