@@ -184,7 +184,8 @@ func TestGuardsAndNotesGoByEvidenceThatOnlyMinatoServes(t *testing.T) {
 	coreDNS := object("apps/v1", "Deployment", "kube-system/coredns",
 		"spec: {template: {metadata: {labels: {k8s-app: kube-dns}}}}")
 	installed := []string{configMap("minato-system/minato-agent", "agent.yaml", "components: [proxy]"),
-		object("apps/v1", "Deployment", "kube-system/minato-dns", "")}
+		object("apps/v1", "Deployment", "kube-system/minato-dns", ""),
+		object("v1", "Service", "kube-system/kube-dns", "spec: {selector: {k8s-app: kube-dns}}")}
 	for name, c := range map[string]struct {
 		cluster           []string
 		guarded, switched string
@@ -195,6 +196,10 @@ func TestGuardsAndNotesGoByEvidenceThatOnlyMinatoServes(t *testing.T) {
 		"with Cilium":     {[]string{system, kubeadm, object("apps/v1", "DaemonSet", "net/cilium", "")}, "dns", "proxy"},
 		"k3s":             {[]string{system, coreDNS}, "", "proxy,dns"},
 		"helm template":   {nil, "", "proxy,dns"},
+		"static pods":     {[]string{system, kubeadm, object("v1", "Pod", "kube-system/kube-proxy-a", "")}, "dns", "proxy"},
+		"Calico's eBPF": {[]string{system, kubeadm,
+			object("apiextensions.k8s.io/v1", "CustomResourceDefinition", "/felixconfigurations.crd.projectcalico.org", ""),
+			object("crd.projectcalico.org/v1", "FelixConfiguration", "/default", "spec: {bpfEnabled: true}")}, "dns", "proxy"},
 	} {
 		i := installation{cluster: c.cluster, values: "dns: {serve: true}"}
 		files, _ := i.files(t)

@@ -117,6 +117,12 @@ proves that only with kubeadm: k3s has it built in.
     {{- range (lookup "apps/v1" "DaemonSet" "" "").items -}}
       {{- if regexMatch "^(kube-proxy|cilium|kube-router|antrea-agent|ovnkube-node)$" .metadata.name }}{{ $alone = false }}{{ end -}}
     {{- end -}}
+    {{- range (lookup "v1" "Pod" "kube-system" "").items -}}
+      {{- if hasPrefix "kube-proxy-" .metadata.name }}{{ $alone = false }}{{ end -}}
+    {{- end -}}
+    {{- if lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "felixconfigurations.crd.projectcalico.org" -}}
+      {{- if lookup "crd.projectcalico.org/v1" "FelixConfiguration" "" "default" | dig "spec" "bpfEnabled" false }}{{ $alone = false }}{{ end -}}
+    {{- end -}}
   {{- end -}}
 {{- else if include "minato.connected" . -}}
   {{- $alone = true -}}

@@ -35,7 +35,8 @@
 {{- if and (eq $dnsPods "minato-agent") (eq $namespace "kube-system") (not (has "dns" .Values.agent.components)) -}}
   {{- fail (or $second "the agents answer the cluster's DNS; keep dns in agent.components until `minato migrate cluster --switch dns` has run") -}}
 {{- end -}}
-{{- if and $dns (not .Values.dns.enabled) (include "minato.alone" (dict "job" "dns")) -}}
+{{- $selected := lookup "v1" "Service" "kube-system" "kube-dns" | dig "spec" "selector" "k8s-app" "" -}}
+{{- if and $dns (eq $selected "kube-dns") (not .Values.dns.enabled) (include "minato.alone" (dict "job" "dns")) -}}
   {{- if $guards -}}
     {{- fail (or $second "the cluster has no CoreDNS, so only minato-dns answers its queries; keep dns.enabled, or insist with uninstallGuard=false") -}}
   {{- end -}}
