@@ -64,6 +64,11 @@ func (m *mover) staleRulesFirst(order []survey.Component) ([]survey.Component, e
 		!slices.ContainsFunc(c.Agents(), c.AgentsProxy):
 	case order[last] == survey.Proxy:
 		m.say("no agent is ready on %s, so the proxy goes back first", survey.Some(stale))
+		if slices.ContainsFunc(c.OtherJobs(c.Agents()[0]), func(job survey.Component) bool {
+			return slices.Contains(order, job)
+		}) {
+			return slices.Concat(order[last:], order), nil // the agents can stop only after their other jobs
+		}
 		return slices.Concat(order[last:], order[:last]), nil
 	case !m.Force:
 		return nil, fmt.Errorf("no agent is ready on %s, so these nodes would not find the pods of CoreDNS; repair the "+

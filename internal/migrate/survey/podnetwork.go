@@ -107,7 +107,8 @@ func checkFelix(c *checker) {
 		if strings.EqualFold(c.Custom.felixMode(node), "Auto") && c.Custom.calicoBPF(node) == "" {
 			c.add(Differs, Proxy, "calico-nftables", "Calico's nftablesMode is Auto, the default since 3.32. "+
 				"So Felix restarts with iptables when the table of kube-proxy is gone",
-				"before the switch, set nftablesMode: Enabled in the FelixConfiguration default")
+				"before the switch, set nftablesMode: Enabled in the FelixConfiguration default, "+
+					"and give its iptables* settings their nftables* names")
 		}
 	}
 }
