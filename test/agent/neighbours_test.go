@@ -43,6 +43,14 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	}
 	reachedAt(first)
 
+	t.Log("settings of the host that stop clients")
+	netnstest.Run(t, c.nodes[first].node, "bash", "-ec", `sysctl net.ipv4.conf.{all,eth1}.rp_filter=1
+		nft 'table inet own { chain last { type filter hook forward priority 10; counter reject; }; }'`)
+	c.expect("doctor", 0, "warn firewall .*inet own last", "warn rp_filter .*eth1")
+	netnstest.Run(t, c.nodes[first].node, "sh", "-ec",
+		"sysctl net.ipv4.conf.all.rp_filter=2; nft insert rule inet own last ct status dnat accept")
+	c.expect("doctor", 0, "!firewall", "!rp_filter")
+
 	netnstest.Run(t, client, "ip", "link", "set", lanNode(first), "down")
 	pulled := time.Now()
 	netnstest.Run(t, c.nodes[first].node, "ip", "address", "flush", "dev", "eth1") // as NetworkManager does
@@ -51,7 +59,7 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	c.expect("status", 0, "default/web "+lanNode(second)+"$", "link eth1.*no carrier")
 
 	netnstest.Run(t, client, "ip", "link", "set", lanNode(second), "down")
-	c.expect("doctor", 1, "its link eth1 has no carrier")
+	c.expect("doctor", 1, lanNode(first)+" is chosen.* its link eth1 has no carrier")
 	c.expect("explain "+lanAddress+":80 --from lan", 4, "its link eth1 has no carrier")
 	if got := c.nodes[first].get("127.0.0.1:10249/metrics"); !strings.Contains(got, "minato_address_unannounced{") {
 		t.Error("the metric of the alert is missing")

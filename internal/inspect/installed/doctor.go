@@ -231,6 +231,7 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 	machines, machineErrs := make([]report.Machine, len(nodes)), make([]error, len(nodes))
 	each(len(nodes), func(i int) { machines[i], machineErrs[i] = c.machine(ctx, nodes[i]) })
 	different, failed, leftovers, unforwarded, full := grouped{}, grouped{}, grouped{}, grouped{}, grouped{}
+	closed, strict := grouped{}, grouped{}
 	for _, d := range differences {
 		different.add("the rules differ from the plan", d.Node)
 	}
@@ -244,6 +245,12 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		}
 		for _, sysctl := range m.NotForwarded {
 			unforwarded.add(sysctl+" is 0", name)
+		}
+		for _, chain := range m.ClosedChains {
+			closed.add("the nftables chain "+chain+" stops forwarded packets unless it names them", name)
+		}
+		for _, link := range m.StrictLinks {
+			strict.add(link+" has a strict rp_filter and no default route, so its load balancers drop routed clients", name)
 		}
 		if m.MaxTracked > 0 && m.Tracked >= m.MaxTracked/10*9 {
 			full.add("the table is at least 90 % full; a full one drops new connections", name)
@@ -264,6 +271,9 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		"finish the move with `minato migrate cluster --switch proxy`", leftovers.lines()...)
 	f.check("forwarding", "enabled"+on, checklist.Fail,
 		"set it to 1 there; the pod network usually does that", unforwarded.lines()...)
+	f.add("firewall", checklist.Warn, "let it accept `ct status dnat` and the pod range, then run `minato verify`",
+		closed.lines()...)
+	f.add("rp_filter", checklist.Warn, "set net.ipv4.conf.all.rp_filter to 2 there", strict.lines()...)
 	f.check("conntrack", "the table has room"+on, checklist.Warn,
 		"raise net.netfilter.nf_conntrack_max there", full.lines()...)
 }

@@ -168,6 +168,8 @@ type Machine struct {
 	Proxy        model.ProxySettings `json:"proxy"`
 	KubeProxy    []string            `json:"kubeProxy,omitempty"`    // where kube-proxy has rules
 	NotForwarded []string            `json:"notForwarded,omitempty"` // the sysctls of IP forwarding that are off
+	ClosedChains []string            `json:"closedChains,omitempty"` // see firewall.Closed
+	StrictLinks  []string            `json:"strictLinks,omitempty"`  // where rp_filter drops routed clients
 	// Tracked connections, and the most that the kernel takes; 0 if that cannot be read.
 	Tracked    int `json:"tracked"`
 	MaxTracked int `json:"maxTracked"`

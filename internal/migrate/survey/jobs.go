@@ -3,6 +3,7 @@ package survey
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/kubectl/pkg/util/podutils"
 	"k8s.io/utils/ptr"
+	"sigs.k8s.io/yaml"
 
 	"minato/internal/inspect/report"
 	"minato/internal/loadbalancer/announce"
@@ -127,6 +129,10 @@ func judgeDNS(c *Cluster, j *report.Job) {
 		j.Fail("kube-system has no DNS Service, so no pod gets queries",
 			"set dns.clusterIP in the chart's values to the clusterDNS of the kubelets")
 	}
+	if addr := strayClusterDNS(c); addr != "" && len(services) > 0 {
+		j.Fail("the kubelets send queries to "+addr+", but no Service has this address",
+			"create Service "+nameOf(services[0])+" again with this clusterIP, or correct the ConfigMap "+kubeletConfig)
+	}
 	for _, s := range services {
 		served := c.DNSSlices == nil // then nothing is known
 		for _, slice := range c.DNSSlices {
@@ -144,6 +150,34 @@ func judgeDNS(c *Cluster, j *report.Job) {
 		}
 	}
 	slices.Sort(j.ServedBy)
+}
+
+// kubeletConfig is the ConfigMap in which kubeadm keeps the settings of all kubelets.
+const kubeletConfig = "kubelet-config"
+
+// strayClusterDNS returns the DNS address of pods if it is in the range of Services, and leads nowhere. Other addresses
+// belong to caches on the nodes.
+func strayClusterDNS(c *Cluster) string {
+	var kubelet struct{ ClusterDNS []netip.Addr }
+	_ = yaml.Unmarshal([]byte(c.ConfigMaps.Data(System, kubeletConfig)["kubelet"]), &kubelet) // then nothing is known
+	if len(kubelet.ClusterDNS) != 1 || len(c.running("node-cache")) > 0 {
+		return ""
+	}
+	addr, inRange := kubelet.ClusterDNS[0], false
+	near := netip.PrefixFrom(addr, addr.BitLen()-8) // kubeadm takes the tenth address, and the API has the first
+	for _, s := range c.Services {
+		for _, text := range append([]string{s.Spec.ClusterIP}, s.Spec.ClusterIPs...) {
+			own, _ := netip.ParseAddr(text)
+			if own == addr {
+				return ""
+			}
+			inRange = inRange || near.Contains(own)
+		}
+	}
+	if !inRange {
+		return ""
+	}
+	return addr.String()
 }
 
 func dnsAdvice(c *Cluster, s *corev1.Service) string {

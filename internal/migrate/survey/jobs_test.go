@@ -38,6 +38,10 @@ func TestWhoServesEachJob(t *testing.T) {
 	// balanced has a Service with an address, its pool and a peer, and no MetalLB.
 	_, balanced, _ := strings.Cut(surveytest.MetalLB, "caBundle: abcd}}}}}")
 	const balancers = "components: loadbalancer"
+	clusterDNS := func(addr string) string {
+		return object("v1", "ConfigMap", "kube-system", "kubelet-config", "data: {kubelet: 'clusterDNS: ["+addr+"]'}") +
+			object("v1", "Service", "dns", "other", "spec: {clusterIP: 10.96.0.53}")
+	}
 	unadvertised := []string{"kind: BGPAdvertisement", "kind: Other"}
 	for name, c := range map[string]struct {
 		replace           []string
@@ -59,6 +63,10 @@ func TestWhoServesEachJob(t *testing.T) {
 
 		"DNS has no server": {replace: []string{"ready: true", "ready: false"}, words: "kube-dns has no ready endpoint",
 			want: "proxy[kube-proxy] dns[]! loadbalancer[] ingress[]"},
+		"DNS has another address than the kubelets": {more: clusterDNS("10.96.0.10"), words: "queries to 10.96.0.10",
+			want: "proxy[kube-proxy] dns[CoreDNS]! loadbalancer[] ingress[]"},
+		"the kubelets name a Service": {more: clusterDNS("10.96.0.53"), want: healthy},
+		"the kubelets name a cache":   {more: clusterDNS("169.254.20.10"), want: healthy},
 		"Cloud DNS needs no pods": {want: "proxy[kube-proxy] dns[] loadbalancer[] ingress[]",
 			replace: []string{"ready: true", "ready: false", "kubeletVersion: v1.34.3", "kubeletVersion: v1.34.3-gke.1"}},
 		"DNS selects other pods after the switch": {want: "proxy[kube-proxy] dns[]! loadbalancer[] ingress[]",

@@ -232,7 +232,7 @@ func (c *Cluster) found(what string, err error) bool {
 func (c *Cluster) wantedConfigMaps() [][2]string {
 	all := [][2]string{
 		{System, kubeadm.ConfigMap}, {System, source.DNSConfigName}, {System, source.DNSConfigCustomName},
-		{System, Journal}, {System, "kube-proxy"},
+		{System, Journal}, {System, "kube-proxy"}, {System, kubeletConfig},
 	}
 	add := func(namespace, name string) {
 		if at := [2]string{namespace, name}; !slices.Contains(all, at) {

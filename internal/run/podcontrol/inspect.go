@@ -8,12 +8,9 @@ import (
 	"io"
 	"net/netip"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
-	"strings"
 
-	"minato/internal/dataplane/kubeproxy"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/report"
 	"minato/internal/model"
@@ -107,27 +104,4 @@ func (p *Process) connections(port string) (all []report.Connection, err error) 
 		all = append(all, report.Connection{LocalPort: local, Remote: remote})
 	})
 	return all, err
-}
-
-// machine reads the settings of the node's kernel on which Services depend.
-func (p *Process) machine() (m report.Machine, err error) {
-	m.Proxy = *p.Proxy
-	if m.KubeProxy, err = kubeproxy.Leftovers(p.Node.Netns()); err != nil {
-		return m, fmt.Errorf("look for rules of kube-proxy: %w", err)
-	}
-	self := p.Node.Snapshot().Node
-	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
-		if value, ok := sysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
-			m.NotForwarded = append(m.NotForwarded, name)
-		}
-	}
-	m.Tracked, _ = sysctl("net.netfilter.nf_conntrack_count")
-	m.MaxTracked, _ = sysctl("net.netfilter.nf_conntrack_max")
-	return m, nil
-}
-
-func sysctl(name string) (value int, ok bool) {
-	text, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(name, ".", "/"))
-	value, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	return value, err == nil
 }

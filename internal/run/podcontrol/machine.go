@@ -1,0 +1,69 @@
+package podcontrol
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+
+	"minato/internal/dataplane/firewall"
+	"minato/internal/dataplane/kubeproxy"
+	"minato/internal/inspect/report"
+)
+
+// machine reads the settings of the node's kernel on which Services depend.
+func (p *Process) machine() (m report.Machine, err error) {
+	m.Proxy = *p.Proxy
+	if m.KubeProxy, err = kubeproxy.Leftovers(p.Node.Netns()); err != nil {
+		return m, fmt.Errorf("look for rules of kube-proxy: %w", err)
+	}
+	if m.ClosedChains, err = firewall.Closed(p.Node.Netns()); err != nil {
+		return m, fmt.Errorf("look for firewalls: %w", err)
+	}
+	for _, a := range p.Node.Announced() {
+		if link := strictSideLink(a.Addr); link != "" && !slices.Contains(m.StrictLinks, link) {
+			m.StrictLinks = append(m.StrictLinks, link)
+		}
+	}
+	self := p.Node.Snapshot().Node
+	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
+		if value, ok := sysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
+			m.NotForwarded = append(m.NotForwarded, name)
+		}
+	}
+	m.Tracked, _ = sysctl("net.netfilter.nf_conntrack_count")
+	m.MaxTracked, _ = sysctl("net.netfilter.nf_conntrack_max")
+	return m, nil
+}
+
+// strictSideLink returns the link to an address if rp_filter drops the packets of routed clients there, because the
+// default route has another link.
+func strictSideLink(a netip.Addr) string {
+	near, errNear := netlink.RouteGet(a.AsSlice())
+	far, errFar := netlink.RouteGet(net.IP{203, 0, 113, 1}) // no network has this address
+	if a.Is6() || errNear != nil || errFar != nil || near[0].LinkIndex == far[0].LinkIndex {
+		return ""
+	}
+	link, err := netlink.LinkByIndex(near[0].LinkIndex)
+	if err != nil {
+		return ""
+	}
+	all, _ := sysctl("net.ipv4.conf.all.rp_filter")
+	own, _ := sysctl("net.ipv4.conf." + strings.ReplaceAll(link.Attrs().Name, ".", "/") + ".rp_filter")
+	if max(all, own) != 1 {
+		return ""
+	}
+	return link.Attrs().Name
+}
+
+// sysctl reads a parameter. As for the program, a slash in its name stands for a dot.
+func sysctl(name string) (value int, ok bool) {
+	text, _ := os.ReadFile("/proc/sys/" + strings.NewReplacer(".", "/", "/", ".").Replace(name))
+	value, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	return value, err == nil
+}
