@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"minato/internal/cli/client"
+	"minato/internal/cli/doctor"
 	"minato/internal/run/teardown"
 )
 
@@ -74,6 +75,9 @@ func deleteCommand(o *options) *cobra.Command {
 			_, exists, err := inst.Load()
 			if err := teardown.Delete(c.Context(), inst, c.ErrOrStderr()); err != nil {
 				return err
+			}
+			if saved, _ := doctor.SavedTables(c.Context(), doctor.Host{}, doctor.Want{}); saved.Do != "" {
+				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", saved.Found, saved.Do)
 			}
 			if err == nil && !exists {
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s does not exist (no state in %s)\n", inst.Name, inst.StateDir)

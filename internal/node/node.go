@@ -240,6 +240,9 @@ func (n *Node) openProxy() (err error) {
 		return err
 	}
 	n.close = append(n.close, n.proxy.Close)
+	if err := n.proxy.CanServe(); err != nil {
+		return err
+	}
 	n.proxy.Except(slices.Collect(maps.Keys(n.cfg.Except))...)
 	n.run("flows", n.proxy.Run)
 	if p.Localhost {

@@ -77,15 +77,22 @@ func TestMissingModules(t *testing.T) {
 	release(t)
 	files := guest.Linux61.Images(t, "busybox")
 	files["minato"] = released(t, "minato-linux-"+guest.Linux61.Arch)
+	files["minato-agent"] = released(t, "minato-agent-linux-"+guest.Linux61.Arch)
 	m := machine{guest.Boot(t, guest.Linux61, files)}
 	m.serveOutside(t)
 	m.Run(t, `ln -s /mnt/minato /usr/bin; mkdir -p /etc/modprobe.d
-		for module in nft_numgen nft_dup_ipv4 nft_compat sctp overlay inet_diag ip_tables; do
+		for module in nft_numgen nft_hash nft_fib_ipv4 nft_fib_ipv6 nft_dup_ipv4 nft_compat sctp overlay \
+			inet_diag ip_tables; do
 			echo install $module /bin/false >/etc/modprobe.d/$module.conf
 		done`)
 	const needed = "missing: module nft_numgen: .*; modprobe nft_numgen "
 	m.Run(t, "! minato up --detach", needed)
 
+	serveAPI(t, m.Guest)
+	m.Run(t, "! timeout 120 "+agent, "neither nft_numgen nor nft_hash")
+	m.Run(t, "/mnt/minato-agent --cleanup")
+
+	// What is left is like the kernel 5.15 of WSL2.
 	m.Run(t, "mv /etc/modprobe.d/nft_numgen.conf .; minato doctor", "modprobe nft_dup_ipv4", "modprobe nft_compat",
 		"modprobe sctp", "modprobe overlay")
 	m.Run(t, "minato up --detach --nodes 2", "ready in")

@@ -59,6 +59,7 @@ var checks = []check{
 	{"forwarding", true, forwarding},
 	{"ranges", false, ranges},
 	{"firewall", false, firewalls},
+	{"saved rules", false, SavedTables},
 	{"port 10250", true, portKubelet},
 	{"port 80", false, portHTTP},
 	{"API port", false, portAPI},

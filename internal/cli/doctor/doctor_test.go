@@ -126,6 +126,15 @@ func TestFindings(t *testing.T) {
 		}, "privileges", OK, "root may", ""},
 		{"a kernel without numgen", func(f *fake) { f.features[1].Err = unix.ENOENT }, "nf_tables", Fail,
 			"numgen: no such file", "CONFIG_NFT_NUMGEN"},
+		{"a kernel that was built without it", func(f *fake) {
+			f.features[1].Err, f.files["/boot/config-6.1.0-18-amd64"] = unix.ENOENT, "#\n# CONFIG_NFT_NUMGEN is not set\n"
+		}, "nf_tables", Fail, "numgen", "built without CONFIG_NFT_NUMGEN"},
+		{"a module that is not loaded", func(f *fake) {
+			f.features[1].Err, f.files["/boot/config-6.1.0-18-amd64"] = unix.ENOENT, "#\nCONFIG_NFT_NUMGEN=m\n"
+		}, "nf_tables", Fail, "numgen", "modprobe nft_numgen"},
+		{"a saved table", func(f *fake) {
+			f.files["/etc/nftables.conf"] = "# table ip minato-old {\r\ntable ip minato {\r\n}\r\ntable ip6 minato-lab {\r\n}"
+		}, "saved rules", Warn, "table ip minato, ip6 minato-lab;", "nft list ruleset | sed"},
 		{"a kernel without SCTP", func(f *fake) { f.features[2].Err = unix.EPROTONOSUPPORT }, "nf_tables", Warn,
 			"missing: SCTP", "modprobe sctp"},
 		{"not root", func(f *fake) { f.features = []Feature{{Name: "network namespaces", Err: unix.EPERM}} },
@@ -206,7 +215,7 @@ func TestModprobeIsAdvisedOnlyForAMissingModule(t *testing.T) {
 		{Feature{Name: "a module that refuses", Module: "nft_ct", Option: "NFT_CT", Err: unix.EINVAL}, false},
 		{Feature{Name: "rules that are too new", Err: unix.EOPNOTSUPP}, false},
 	} {
-		f, err := judge([]Feature{test.Feature})
+		f, err := judge(healthy(), []Feature{test.Feature})
 		if err != nil || f.Level != Fail || strings.Contains(f.Do, "modprobe") != test.modprobe {
 			t.Errorf("%s: %+v, %v", test.Name, f, err)
 		}

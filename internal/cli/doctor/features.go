@@ -3,8 +3,12 @@
 package doctor
 
 import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
 	"context"
 	"errors"
+	"io"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -22,11 +26,11 @@ type Feature struct {
 	Err     error
 }
 
-func features(_ context.Context, s System, _ Want) (Finding, error) { return judge(s.Features()) }
-func links(_ context.Context, s System, _ Want) (Finding, error)    { return judge(s.Links()) }
+func features(_ context.Context, s System, _ Want) (Finding, error) { return judge(s, s.Features()) }
+func links(_ context.Context, s System, _ Want) (Finding, error)    { return judge(s, s.Links()) }
 
 // judge fails if a needed feature is missing, and warns of the other missing ones.
-func judge(tried []Feature) (Finding, error) {
+func judge(s System, tried []Feature) (Finding, error) {
 	var works []string
 	var needed, optional []Feature
 	for _, f := range tried {
@@ -43,9 +47,9 @@ func judge(tried []Feature) (Finding, error) {
 	}
 	switch {
 	case len(needed) > 0:
-		return fail(cure(needed), "missing: %s", describe(needed))
+		return fail(cure(s, needed), "missing: %s", describe(needed))
 	case len(optional) > 0:
-		return warn(cure(optional), "%s; missing: %s", strings.Join(works, ", "), describe(optional))
+		return warn(cure(s, optional), "%s; missing: %s", strings.Join(works, ", "), describe(optional))
 	}
 	return ok("%s", strings.Join(works, ", "))
 }
@@ -61,20 +65,44 @@ func describe(missing []Feature) string {
 	return strings.Join(names, ", ") + ": " + missing[0].Err.Error()
 }
 
-// cure advises modprobe only for modules that are absent.
-func cure(missing []Feature) string {
-	var modules, options []string
+// cure advises modprobe only for modules that are absent, and that the kernel may have.
+func cure(s System, missing []Feature) string {
+	var modules, options, unbuilt, advice []string
+	config := kernelConfig(s)
 	for _, f := range missing {
-		switch {
+		switch option := "CONFIG_" + f.Option; {
 		case f.Cure != "":
 			return f.Cure
-		case nfnl.Absent(f.Err) && f.Module != "":
-			modules, options = append(modules, "modprobe "+f.Module), append(options, "CONFIG_"+f.Option)
+		case !nfnl.Absent(f.Err) || f.Module == "":
+		case config != "" && !strings.Contains(config, "\n"+option+"="):
+			unbuilt = append(unbuilt, option)
+		default:
+			modules, options = append(modules, "modprobe "+f.Module), append(options, option)
 		}
 	}
-	if len(modules) > 0 {
-		return strings.Join(modules, "; ") + " (reboot first if the kernel was upgraded), or use a kernel with " +
-			strings.Join(options, ", ")
+	if len(unbuilt) > 0 {
+		advice = append(advice, "use another kernel: this one was built without "+strings.Join(unbuilt, ", "))
 	}
-	return "no module is missing; try a newer kernel, and report this error with the output of `uname -a`"
+	if len(modules) > 0 {
+		load := strings.Join(modules, "; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
+		if config == "" {
+			load += ", or use a kernel with " + strings.Join(options, ", ")
+		}
+		advice = append(advice, load)
+	}
+	return cmp.Or(strings.Join(advice, "; "),
+		"no module is missing; try a newer kernel, and report this error with the output of `uname -a`")
+}
+
+// kernelConfig returns the options with which the running kernel was built; empty if the machine does not tell.
+func kernelConfig(s System) string {
+	packed, _ := s.ReadFile("/proc/config.gz")
+	if r, err := gzip.NewReader(bytes.NewReader(packed)); err == nil {
+		if text, err := io.ReadAll(r); err == nil {
+			return string(text)
+		}
+	}
+	release, _ := s.ReadFile("/proc/sys/kernel/osrelease")
+	text, _ := s.ReadFile("/boot/config-" + strings.TrimSpace(string(release)))
+	return string(text)
 }

@@ -42,7 +42,6 @@ func modules(f nfnl.Family) []module {
 		{"nft_ct", "NFT_CT", "filter", []nfnl.Expr{nfnl.Ct(nfnl.CtState, r)}, ""},
 		{"nft_numgen", "NFT_NUMGEN", "filter", []nfnl.Expr{nfnl.Random(2, r)}, ""},
 		{"nft_reject_" + ip, "NFT_REJECT", "filter", []nfnl.Expr{nfnl.RejectPort(f)}, ""},
-		{"nft_fib_" + ip, "NFT_FIB_" + strings.ToUpper(ip), "filter", []nfnl.Expr{nfnl.DestinationType(r)}, ""},
 		{"nft_dup_" + ip, "NFT_DUP_" + strings.ToUpper(ip), "filter", []nfnl.Expr{addr, nfnl.Duplicate(r)},
 			"connections end when a load balancer address moves to another node"},
 		{"nft_compat", "NFT_COMPAT", "filter", []nfnl.Expr{xtables.State(xtables.UnderWay).Expr()}, iptables},
@@ -55,6 +54,9 @@ func modules(f nfnl.Family) []module {
 // tryModules commits one rule for each kernel module, and returns the modules that are missing.
 func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	for _, m := range modules(f) {
+		if m.name == "nft_numgen" && c.Lacks(f, m.rule...) {
+			m.rule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash serves as well
+		}
 		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chain, Hook: nfnl.Input}
 		if m.chain == "nat" {
 			chain.Hook = nfnl.Postrouting
@@ -80,19 +82,27 @@ func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 
 // tryRules installs every kind of rule for Services, unless a module for them is missing.
 func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
-	b := nfnl.NewBatch()
+	b, name := nfnl.NewBatch(), "rules for Services"
+	var noNumgen, noFib bool
 	for _, f := range families {
 		for _, m := range tryModules(c, f.ID) {
 			if !slices.ContainsFunc(tried, func(known Feature) bool { return known.Name == m.Name }) {
 				tried = append(tried, m)
 			}
 		}
-		table := rules.Table{Family: f, Name: "services", Clients: 1}
+		table := rules.Table{Family: f, Name: "services", Clients: 1, AllAddrs: true}.For(c)
+		noNumgen, noFib = noNumgen || table.NoNumgen, noFib || table.NoFib
 		table.Install(b)
 		table.AddSamples(b)
 	}
 	if slices.ContainsFunc(tried, func(f Feature) bool { return f.Without == "" }) {
 		return tried
 	}
-	return append(tried, Feature{Name: "rules for Services", Err: c.Commit(b)})
+	if noNumgen {
+		name += ", without numgen"
+	}
+	if noFib {
+		name += ", without fib"
+	}
+	return append(tried, Feature{Name: name, Err: c.Commit(b)})
 }

@@ -30,9 +30,10 @@ type border struct {
 
 // hostNode is what a border needs to know of a Host node. There is no LAN then: the border is at the links of its pods.
 type hostNode struct {
-	addr netip.Addr
-	pods netip.Prefix
-	own  []netip.Addr // DataPath.Addrs
+	addrs ownAddrs // of the machine, as of host.readAddrs
+	addr  netip.Addr
+	pods  netip.Prefix
+	own   []netip.Addr // DataPath.Addrs
 }
 
 func newBorders(c Config) (all []border) {

@@ -45,13 +45,13 @@ type changes struct {
 // watchChanges starts to collect events. Those of other programs' routes count only if concerns returns true, so that
 // a routing daemon with a full table does not keep the steps busy.
 func watchChanges(ns netns.NS, concerns func(dst netip.Prefix) bool) (*changes, error) {
-	socket, err := subscribe(ns, unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
+	socket, err := ns.RouteEvents(unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
 		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE,
 		unix.RTNLGRP_IPV6_RULE)
 	if err != nil {
 		return nil, fmt.Errorf("watch the network of this machine: %w", err)
 	}
-	c := &changes{arrived: wake.New(), socket: os.NewFile(uintptr(socket), "netlink")}
+	c := &changes{arrived: wake.New(), socket: socket}
 	c.reading.Go(func() {
 		buf := make([]byte, 32<<10)
 		for {
@@ -73,26 +73,6 @@ func watchChanges(ns netns.NS, concerns func(dst netip.Prefix) bool) (*changes, 
 		}
 	})
 	return c, nil
-}
-
-// subscribe opens a netlink socket that does not block, and receives the messages of multicast groups.
-func subscribe(ns netns.NS, protocol int, groups ...int) (socket int, err error) {
-	address := &unix.SockaddrNetlink{Family: unix.AF_NETLINK}
-	for _, g := range groups {
-		address.Groups |= 1 << (g - 1)
-	}
-	err = ns.Do(func() (err error) {
-		socket, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, protocol)
-		return err
-	})
-	if err != nil {
-		return 0, err
-	}
-	if err := unix.Bind(socket, address); err != nil {
-		unix.Close(socket)
-		return 0, err
-	}
-	return socket, nil
 }
 
 // take returns the changes since the last call.

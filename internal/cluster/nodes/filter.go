@@ -35,10 +35,11 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 		changed := slices.DeleteFunc(slices.Clone(before),
 			func(s sysctlChange) bool { return strings.HasPrefix(s.Name, "net/ipv6/") != b.ipv6() })
 		t := replaced(batch, nfnl.Table{Family: b.nft(), Name: TableName(h.instance), Comment: encodeBefore(changed)})
+		t.saved = true
 		b.filter(t, len(changed) == 0, outside)
 		b.guardRanges(t)
 		if b.onHost != nil {
-			t.checkSources()
+			h.checkSources(t)
 		}
 		b.clampMSS(t)
 		t.chain("postrouting", "nat", nfnl.Postrouting, nfnl.PrioritySNAT, b.masquerade()...)

@@ -3,7 +3,6 @@
 package nodes
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -78,7 +77,7 @@ func (f forwarding) otherInstances() ([]nfnl.Table, error) {
 	own := []string{TableName(f.instance), portsTable(f.instance), EgressTable}
 	all, err := tables(f.nft)
 	return slices.DeleteFunc(all, func(t nfnl.Table) bool {
-		return !strings.HasPrefix(t.Name, TableName("")) || slices.Contains(own, t.Name)
+		return !strings.HasPrefix(t.Name, TableName("")) || slices.Contains(own, t.Name) || f.isSavedCopy(t)
 	}), err
 }
 
@@ -167,27 +166,3 @@ func putBack(changes []sysctlChange, kept map[string]bool) error {
 
 // familyPath returns the part of a parameter's name that tells its family: net/ipv4 or net/ipv6.
 func familyPath(name string) string { return name[:min(len(name), len("net/ipv4"))] }
-
-// maxComment limits the length of a table's comment (NFT_USERDATA_MAXLEN is 256).
-const maxComment = 240
-
-// encodeBefore encodes changes for the comment of a table. If they are too long, it keeps only the first one, which is
-// forwarding itself.
-func encodeBefore(before []sysctlChange) string {
-	b, err := json.Marshal(before)
-	if err != nil || len(before) == 0 {
-		return ""
-	}
-	if len(b) > maxComment {
-		return encodeBefore(before[:1])
-	}
-	return string(b)
-}
-
-// decodeBefore reverses encodeBefore. It returns nil for any other comment.
-func decodeBefore(comment string) (before []sysctlChange) {
-	if json.Unmarshal([]byte(comment), &before) != nil {
-		return nil
-	}
-	return before
-}

@@ -98,9 +98,11 @@ func (b border) guardInside(t table, taken []exprs) {
 		rules = append(rules, all(toRange(single(a)), toDNS, accept()), all(toRange(single(a)), drop()))
 	}
 	if spared := b.spared(); len(spared) > 0 {
-		foreign := exprs{nfnl.DestinationType(nfnl.R(0)), nfnl.Cmp(nfnl.NotEqual, nfnl.R(0), nfnl.Number(unix.RTN_LOCAL))}
+		for _, p := range spared {
+			rules = append(rules, b.onHost.addrs.rules(toRange(p), accept())...)
+		}
 		for _, to := range taken {
-			rules = append(rules, all(to, foreign, drop()))
+			rules = append(rules, all(to, drop()))
 		}
 		for _, p := range spared {
 			rules = append(rules, all(toRange(p), accept()))

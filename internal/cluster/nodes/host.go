@@ -42,6 +42,9 @@ func (h *host) guard(j *journal) (err error) {
 	if h.outside, err = outsideLinks(h.space); err != nil {
 		return err
 	}
+	if _, err := h.readAddrs(); err != nil {
+		return err
+	}
 	if h.before, err = h.forwarding().observe(j, h.borders); err != nil {
 		return err
 	}
@@ -190,14 +193,18 @@ func (n *Network) repairPorts() (err error) {
 }
 
 // repairFilter recreates the host's table when it was deleted: a firewall may delete all tables when it is reloaded,
-// and the host would still forward. It also updates the table when the outsideLinks have changed.
+// and the host would still forward. It also updates the table when the outsideLinks or its ownAddrs have changed.
 func (h *host) repairFilter() error {
 	outside, err := outsideLinks(h.space)
 	if err != nil {
 		return err
 	}
+	moved, err := h.readAddrs()
+	if err != nil {
+		return err
+	}
 	filtered, err := h.hasTables()
-	if err != nil || filtered && slices.Equal(outside, h.outside) {
+	if err != nil || filtered && !moved && slices.Equal(outside, h.outside) {
 		return err
 	}
 	h.log.Info("recreating the packet filter of the host", "existed", filtered, "uplinks", outside)

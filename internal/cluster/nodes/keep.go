@@ -30,7 +30,7 @@ func (n *Network) steps() []step {
 		{"the networks inside the ranges", routing, repairs(n.observeExtent)},
 		{"the guard of the ranges", routing | ticked, n.repairClaims},
 		{"the tables of the host", rulesetChanged, repairs(n.host.repairTables)},
-		{"the hostPorts of pods", rulesetChanged, repairs(n.repairPorts)},
+		{"the hostPorts of pods", rulesetChanged | addressesChanged, repairs(n.repairPorts)},
 		{"the rules in iptables", rulesetChanged, repairs(n.host.firewall().repair)},
 		{"the link to the nodes", routing, n.repairLink},
 		{"the routes of the host", routing, repairs(n.repairRoutes)},

@@ -101,7 +101,7 @@ func (n *node) setEgress(nodes []Node) error {
 		outside := all(within(source(addr), nfnl.Equal, pods), within(destination(addr), nfnl.NotEqual, f.PodCIDR),
 			exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))})
 		t.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, toNode, outside)
-		t.checkSources()
+		n.checkSources(t)
 	}
 	return n.commit(b)
 }

@@ -27,9 +27,11 @@ type PortMapping struct {
 //
 //	ports: address . protocol . port -> address . port of the pod
 //	own  : address . address           a pod's address twice: the pod connects to itself through a port of the node
+//	sources: link . address            of each pod, see listsSources
 const (
-	portsSet = "ports"
-	ownSet   = "own"
+	sourcesSet = "sources"
+	portsSet   = "ports"
+	ownSet     = "own"
 )
 
 func portsTable(instance string) string { return TableName(instance) + "-ports" }
@@ -42,16 +44,17 @@ type portMap struct {
 	used  bool         // the tables exist
 	// known holds the elements of each family's table by set, to restore them after a firewall has deleted the table.
 	known [2]map[string][]nfnl.Element
+	own   [2]ownAddrs // in the rules of each family
 }
 
-func (m *portMap) table(addr netip.Addr) portTable {
-	return portTable{nfnl.Table{Family: nfnl.FamilyOf(addr), Name: m.name}, addr}
+func (m *portMap) table(i int) portTable {
+	return portTable{nfnl.Table{Family: nfnl.FamilyOf(m.addrs[i]), Name: m.name}, m.addrs[i], m.own[i]}
 }
 
-// set replaces the mappings of the pod behind a link. The pod has one address in each family; without ports, it needs
-// none. The caller holds the node's mutex.
+// set replaces the mappings of the pod behind a link. The pod has one address in each family, or none if it
+// is gone. The caller holds the node's mutex.
 func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) error {
-	if len(ports) == 0 && !m.used {
+	if len(ports) == 0 && !m.used && !m.table(0).listsSources() && !m.table(len(m.addrs)-1).listsSources() {
 		return nil
 	}
 	if err := m.repair(); err != nil {
@@ -59,13 +62,13 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 	}
 	b := nfnl.NewBatch()
 	changed, next := slices.Clone(ports), m.known
-	for i, addr := range m.addrs {
-		t := m.table(addr)
+	for i := range m.addrs {
+		t := m.table(i)
 		t.addRules(b)
 		old := m.known[i]
 		changed = append(changed, t.mapped(old, link)...)
 		var to netip.Addr
-		if len(ports) > 0 {
+		if len(pod) > 0 {
 			to = pod[i].Addr()
 		}
 		next[i] = t.replace(b, old, link, to, ports)
@@ -80,10 +83,10 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 // repair restores lost rules, and the lost mappings of pods that still exist. It keeps mappings that it does not know,
 // because a predecessor may have added them during a replacement. The caller holds the node's mutex.
 func (m *portMap) repair() error {
-	b, next := nfnl.NewBatch(), m.known
+	b, next, own := nfnl.NewBatch(), m.known, m.own
 	var restored []PortMapping
-	for i, addr := range m.addrs {
-		t := m.table(addr)
+	for i := range m.addrs {
+		t := m.table(i)
 		have, err := t.existing(m.nft)
 		if err != nil {
 			return err
@@ -92,7 +95,11 @@ func (m *portMap) repair() error {
 		if err != nil {
 			return err
 		}
-		if m.used && len(rules) != t.addRules(nfnl.NewBatch()) {
+		if t.own, err = m.ownAddrs(t.Family); err != nil {
+			return err
+		}
+		own[i] = t.own
+		if m.used && (len(rules) != t.addRules(nfnl.NewBatch()) || !slices.Equal(t.own.list, m.own[i].list)) {
 			t.addRules(b)
 		}
 		for set, elements := range m.known[i] {
@@ -114,15 +121,15 @@ func (m *portMap) repair() error {
 	if err := m.commit(b); err != nil {
 		return fmt.Errorf("restore mapped ports: %w", err)
 	}
-	m.known = next
+	m.known, m.own = next, own
 	return m.forgetFlows(restored)
 }
 
 // load finds mappings from an earlier run of this program, and removes those whose pods were deleted since.
 func (m *portMap) load() error {
 	b := nfnl.NewBatch()
-	for _, addr := range m.addrs {
-		t := m.table(addr)
+	for i := range m.addrs {
+		t := m.table(i)
 		old, err := t.existing(m.nft)
 		if err != nil {
 			return err
@@ -150,12 +157,13 @@ func (m *portMap) load() error {
 type portTable struct {
 	nfnl.Table
 	node netip.Addr
+	own  ownAddrs
 }
 
 // existing returns the elements in the kernel by set; none if the table does not exist.
 func (t portTable) existing(conn *nfnl.Conn) (map[string][]nfnl.Element, error) {
 	all := make(map[string][]nfnl.Element)
-	for _, set := range []string{portsSet, ownSet} {
+	for _, set := range []string{portsSet, ownSet, sourcesSet} {
 		err := conn.Elements(t.Family, t.Name, set, func() { delete(all, set) }, func(e nfnl.Element) {
 			all[set] = append(all[set], nfnl.Element{Key: slices.Clone(e.Key), Data: slices.Clone(e.Data),
 				Comment: e.Comment})
@@ -192,6 +200,9 @@ func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link st
 	}
 	if len(ports) > 0 {
 		wanted[ownSet] = []nfnl.Element{{Key: append(pod.AsSlice(), pod.AsSlice()...), Comment: link}}
+	}
+	if t.listsSources() && pod.IsValid() {
+		wanted[sourcesSet] = []nfnl.Element{{Key: append(nfnl.InterfaceName(link), pod.AsSlice()...), Comment: link}}
 	}
 	for set, elements := range old {
 		for _, e := range elements {
@@ -243,38 +254,38 @@ func (t portTable) addRules(b *nfnl.Batch) (count int) {
 	length := uint32(addr.BitLen() / 8)
 	words := int(length / 4)
 	b.AddTable(t.Table)
-	made := table{b, t.Table}
+	made := table{Batch: b, Table: t.Table}
 	made.set(nfnl.Set{Name: portsSet, Flags: nfnl.Map,
 		KeyType: nfnl.Concat(kind, nfnl.TypeProto, nfnl.TypePort), KeyLen: length + 8,
 		DataType: nfnl.Concat(kind, nfnl.TypePort), DataLen: length + 4})
 	made.set(nfnl.Set{Name: ownSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * length})
 	target := nfnl.R(words + 2)
-	toPod := exprs{
-		// A hostIP may belong to another machine. Packets to that machine must not be translated.
-		nfnl.DestinationType(nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), nfnl.Number(unix.RTN_LOCAL)),
+	// A hostIP may belong to another machine. Packets to that machine must not be translated.
+	toPod := t.own.rules(exprs{
 		nfnl.Payload(nfnl.NetworkHeader, destination(addr), length, nfnl.R(0)),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(words)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(words+1)),
 		nfnl.LookupMap(portsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*words+2)),
-	}
-	made.chain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod)
-	made.chain("output", "nat", nfnl.Output, portsPriority, toPod)
+	})
+	made.chain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
+	made.chain("output", "nat", nfnl.Output, portsPriority, toPod...)
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
 	toItself := exprs{
 		nfnl.Payload(nfnl.NetworkHeader, source(addr), length, nfnl.R(0)),
 		nfnl.Payload(nfnl.NetworkHeader, destination(addr), length, nfnl.R(words)), nfnl.Lookup(ownSet, nfnl.R(0)),
 	}
 	rules := []exprs{all(toItself, asNode)}
+	guard := t.sourceRules(made)
 	if addr.Is4() {
 		loopback := netip.PrefixFrom(loopback4, 8)
 		fromLoopback := all(within(source(addr), nfnl.Equal, loopback), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
 		rules = append(rules, all(fromLoopback, asNode))
 		// A link with route_localnet would also accept packets to loopback addresses (CVE-2020-8558).
-		made.chain("guard", "filter", nfnl.Prerouting, rawPriority, all(within(destination(addr), nfnl.Equal, loopback),
+		guard = append(guard, all(within(destination(addr), nfnl.Equal, loopback),
 			throughLink(nfnl.MetaIIFName, nfnl.NotEqual, "lo"), drop()))
-		count++
 	}
+	made.chain("guard", "filter", nfnl.Prerouting, rawPriority, guard...)
 	made.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, rules...)
-	return count + 2 + len(rules)
+	return len(guard) + 2*len(toPod) + len(rules)
 }
 
 // forgetFlows deletes the tracked flows of UDP and SCTP to ports whose mapping was added or removed. Otherwise, their

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -31,7 +32,8 @@ const loopbackIndex = 1 // lo is the first link of every namespace
 type space struct {
 	ns netns.NS
 	*netlink.Handle
-	nft *nfnl.Conn // nil unless openWithTables has opened the space
+	nft   *nfnl.Conn                  // nil unless openWithTables has opened the space
+	noFib map[nfnl.Family]func() bool // the same
 }
 
 func openSpace(ns netns.NS) (*space, error) {
@@ -55,6 +57,10 @@ func openWithTables(ns netns.NS) (*space, error) {
 	if s.nft, err = nfnl.Open(ns); err != nil {
 		s.Close()
 		return nil, err
+	}
+	s.noFib = map[nfnl.Family]func() bool{}
+	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
+		s.noFib[f] = sync.OnceValue(func() bool { return s.nft.LacksFib(f) })
 	}
 	return s, nil
 }

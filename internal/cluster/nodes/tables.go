@@ -14,6 +14,7 @@ import (
 type table struct {
 	*nfnl.Batch
 	nfnl.Table
+	saved bool // people may save a copy; see savedCopyRule
 }
 
 // replaced returns a new table. In the same transaction, it deletes an existing table with that name.
@@ -21,13 +22,16 @@ func replaced(b *nfnl.Batch, t nfnl.Table) table {
 	b.AddTable(nfnl.Table{Family: t.Family, Name: t.Name})
 	b.DeleteTable(t.Family, t.Name)
 	b.AddTable(t)
-	return table{b, t}
+	return table{Batch: b, Table: t}
 }
 
 // chain adds a chain, or replaces its rules.
 func (t table) chain(name, kind string, hook nfnl.Hook, priority int32, rules ...exprs) {
 	t.AddChain(nfnl.Chain{Family: t.Family, Table: t.Name, Name: name, Type: kind, Hook: hook, Priority: priority})
 	t.FlushChain(t.Family, t.Name, name)
+	if t.saved {
+		t.AddRule(savedCopyRule(t.Table, name))
+	}
 	for _, r := range rules {
 		t.AddRule(nfnl.Rule{Family: t.Family, Table: t.Name, Chain: name, Exprs: r})
 	}
@@ -51,9 +55,9 @@ const (
 )
 
 // checkSources drops packets that pods send with a source address that is not their own. For IPv4 the kernel does this
-// itself, see podLinkSysctls.
-func (t table) checkSources() {
-	if t.Family == nfnl.IPv6 {
+// itself, see podLinkSysctls. Without fib, the table of the ports does it.
+func (s *space) checkSources(t table) {
+	if t.Family == nfnl.IPv6 && !s.lacksFib(t.Family) {
 		t.chain("sources", "filter", nfnl.Prerouting, rawPriority, all(throughLinks(nfnl.MetaIIFName, podLinkPrefix),
 			exprs{nfnl.SourceRouted(nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{0})}, drop()))
 	}

@@ -50,6 +50,22 @@ func PlanNode(n *model.Node) NodePlan {
 	return p
 }
 
+// WithAddrs limits NodePorts to the addresses that the machine has now.
+func (p NodePlan) WithAddrs(own []netip.Prefix) NodePlan {
+	var limited []netip.Prefix
+	for _, a := range own {
+		for _, r := range p.NodePorts {
+			if a.Overlaps(r) && a.Bits() >= r.Bits() {
+				limited = append(limited, a)
+			} else if a.Overlaps(r) {
+				limited = append(limited, r)
+			}
+		}
+	}
+	p.NodePorts = limited
+	return p
+}
+
 // Serves reports whether the plan is also that of n. If so, plans of Services that were made for its node are valid
 // for n.
 func (p NodePlan) Serves(n *model.Node) bool {

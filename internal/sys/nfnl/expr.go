@@ -156,6 +156,13 @@ func Random(n uint32, dst Reg) Expr {
 		u32(unix.NFTA_NG_TYPE, unix.NFT_NG_RANDOM), u32(unix.NFTA_NG_OFFSET, 0))
 }
 
+// HashedRandom is Random for kernels without numgen. The hash only scales a random word. With the source port in its
+// place, a client with a fixed port would always get the same number.
+func HashedRandom(n uint32, dst Reg) []Expr {
+	return []Expr{Meta(unix.NFT_META_PRANDOM, dst), expr("hash", u32(unix.NFTA_HASH_SREG, dst),
+		u32(unix.NFTA_HASH_DREG, dst), u32(unix.NFTA_HASH_LEN, 4), u32(unix.NFTA_HASH_MODULUS, n))}
+}
+
 // DynsetOp is an operation by which a rule changes a set.
 type DynsetOp uint32
 

@@ -69,14 +69,19 @@ func TestTheKernelOfDebian12(t *testing.T) {
 	g.Run(t, "ln -s /mnt/minato /usr/bin; uname -r; cat /sys/fs/cgroup/cgroup.controllers", `^6\.1\.`, `\bmemory\b`)
 
 	// This comes first, so that minato finds none of its modules loaded.
-	t.Run("a pod answers at the names of its Services", func(t *testing.T) {
+	t.Run("a pod answers at the names of its Services, without numgen and fib and with them", func(t *testing.T) {
+		g.Run(t, `mkdir -p /etc/modprobe.d
+			printf 'install nft_%s /bin/false\n' numgen fib_ipv4 fib_ipv6 >/etc/modprobe.d/desktop.conf`)
 		g.Run(t, "minato up --detach --nodes 1 --ip-family dual", "ready in")
 		g.Run(t, "minato image load /mnt/busybox.tar")
 		g.Await(t, "k get serviceaccount default")
 		g.Run(t, "k create --validate=false -f - <<'END'"+web+"END")
 		g.Run(t, "k wait --for=condition=Ready pod/web --timeout=5m")
-		g.Await(t, `k exec web -- sh -ec 'for name in four six; do timeout 30 wget -qO- $name; done
-			cat /sys/fs/cgroup/memory.max'`, "hello\nhello\n67108864\n")
+		const ask = `k exec web -- sh -ec 'for name in four six 172.30.0.11:8080; do timeout 30 wget -qO- $name; done
+			cat /sys/fs/cgroup/memory.max'; ls /sys/module | grep -E 'nft_(hash|numgen|fib_ipv6)'`
+		g.Await(t, ask, "^(hello\n){3}67108864\nnft_hash\n$")
+		g.Run(t, "rm /etc/modprobe.d/desktop.conf; minato up --detach --replace")
+		g.Await(t, ask, "^(hello\n){3}67108864\nnft_fib_ipv6\nnft_hash\nnft_numgen\n$")
 		g.Await(t, "minato status")
 		g.Run(t, "test ! -e /sys/module/br_netfilter; ! grep bridge /var/lib/minato/minato/minato.log")
 		g.Run(t, "! dmesg | grep noswap") // a refused option of a volume in memory

@@ -25,12 +25,14 @@
 //	count.go     counts connections
 //	affinity.go  warns when session affinity has no room for more clients
 //	rescue.go    removes Service ranges that cut off the node
+//	lacks.go     serves on a kernel without numgen or fib
 //	metrics.go   exports metrics
 package kernel
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -138,10 +140,13 @@ func Open(cfg Config) (*Applier, error) {
 		if !f.Is6 || !cfg.IPv4Only {
 			r := rules.Table{Family: f, Name: cfg.Table, Clients: cfg.AffinityClients, AllAddrs: cfg.AllAddrs,
 				Liberal: liberal}
+			if conn, real := cfg.Kernel.(*nfnl.Conn); real {
+				r = r.For(conn)
+			}
 			a.tables = append(a.tables, newTable(a.kernel, r, a.flows.End))
 		}
 	}
-	if err := a.observe(); err != nil {
+	if err := errors.Join(a.readAddrs(), a.observe()); err != nil {
 		a.kernel.Close()
 		return nil, err
 	}
@@ -200,6 +205,7 @@ func (a *Applier) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	work.Go(func() { a.flows.Run(ctx, flows) })
+	work.Go(func() { a.followAddrs(ctx) })
 	check := time.NewTicker(clientsEvery)
 	defer check.Stop()
 	for {

@@ -26,6 +26,7 @@ type table struct {
 	// it must not drop or refuse connections to other addresses of these ranges: kube-proxy may still serve them.
 	unfinished bool
 	node       map[rules.SetName][]nfnl.Element // contents of the sets that depend on the node alone
+	addrs      []netip.Prefix                   // of the machine; only with NoFib
 	clients    clients
 	ended      func(nftables.Key) // called for each frontend that was deleted or replaced
 }
@@ -150,6 +151,9 @@ func classes(all iter.Seq[*rules.Element]) (out []rules.Class) {
 func (t *table) setNode(p nftables.NodePlan, serviceCIDRs []netip.Prefix) error {
 	if t.unfinished {
 		serviceCIDRs = nil
+	}
+	if t.NoFib {
+		p = p.WithAddrs(t.addrs)
 	}
 	t.node = t.NodeElements(p, serviceCIDRs)
 	if t.outdated {

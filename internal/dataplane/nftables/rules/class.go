@@ -149,8 +149,8 @@ func (r Table) ClassRules(c Class) []nfnl.Rule {
 		return out
 	}
 	if c.Unserved > 0 {
-		add("unserved TCP", c.unserved(nfnl.Equal), goTo(chainRefused))
-		add("unserved others", c.unserved(nfnl.NotEqual), goTo(chainDropped))
+		add("unserved TCP", r.unserved(c, nfnl.Equal), goTo(chainRefused))
+		add("unserved others", r.unserved(c, nfnl.NotEqual), goTo(chainDropped))
 	}
 	for _, key := range r.keys() {
 		if c.Seconds > 0 {
@@ -165,9 +165,17 @@ func (r Table) ClassRules(c Class) []nfnl.Rule {
 
 // unserved matches the unserved part of the packets whose protocol is TCP, or is not. The kernel compares byte by byte,
 // which is right in either byte order because both numbers fit into one byte.
-func (c Class) unserved(tcp nfnl.CmpOp) []nfnl.Expr {
-	return seq(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(tcp, nfnl.R(0), []byte{byte(model.TCP)}),
-		nfnl.Random(nftables.UnservedOf, nfnl.R(0)), nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.Number(uint32(c.Unserved))))
+func (r Table) unserved(c Class, tcp nfnl.CmpOp) []nfnl.Expr {
+	return slices.Concat(seq(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(tcp, nfnl.R(0), []byte{byte(model.TCP)})),
+		r.draw(nftables.UnservedOf, nfnl.R(0)), seq(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.Number(uint32(c.Unserved)))))
+}
+
+// draw loads a random number below n.
+func (r Table) draw(n uint32, dst nfnl.Reg) []nfnl.Expr {
+	if r.NoNumgen {
+		return nfnl.HashedRandom(n, dst)
+	}
+	return seq(nfnl.Random(n, dst))
 }
 
 // pool looks up the packet's frontend again. It loads an unused word, the pool, and the class, whose registers later
@@ -176,13 +184,12 @@ func (f *Family) pool(key []nfnl.Expr) []nfnl.Expr {
 	return append(slices.Clip(key), f.service())
 }
 
-func (f *Family) random(c Class) []nfnl.Expr {
-	pool := nfnl.R(f.rAfter() + 1)
-	return append(seq(
-		nfnl.Random(c.N, pool+1),
+func (r Table) random(c Class) []nfnl.Expr {
+	pool := nfnl.R(r.rAfter() + 1)
+	return slices.Concat(r.draw(c.N, pool+1), seq(
 		nfnl.LookupMap(SetSlot, pool, pool+2),
 		nfnl.LookupMap(SetEp, pool+3, nfnl.R(0)),
-	), f.forward()...)
+	), r.forward())
 }
 
 // forward counts the connection and sends it to the address and port in the first registers.
@@ -214,18 +221,16 @@ func (f *Family) knownClient(c Class) []nfnl.Expr {
 // newClient deletes the record of an endpoint that is gone, chooses a new endpoint and remembers it. The key of slot
 // needs the pool right before the random number, so the pool is copied there, by a bitwise operation that changes no
 // bit.
-func (f *Family) newClient(c Class) []nfnl.Expr {
-	load, key, found := f.client()
+func (r Table) newClient(c Class) []nfnl.Expr {
+	load, key, found := r.client()
 	slot := nfnl.R(12)
-	if f.Is6 {
+	if r.Is6 {
 		slot = nfnl.R(3) // part of the address in R0, which is no longer needed; all other registers are in use
 	}
-	return append(seq(load,
-		nfnl.Dynset(SetAff, nfnl.DynsetDelete, key, key, 0),
-		nfnl.Random(c.N, slot+1),
+	return slices.Concat(seq(load, nfnl.Dynset(SetAff, nfnl.DynsetDelete, key, key, 0)), r.draw(c.N, slot+1), seq(
 		nfnl.Bitwise(key, slot, nfnl.Number(math.MaxUint32), nfnl.Number(0)),
 		nfnl.LookupMap(SetSlot, slot, found),
 		nfnl.LookupMap(SetEp, found+1, nfnl.R(0)),
 		nfnl.Dynset(SetAff, nfnl.DynsetAdd, key, found, c.timeout()),
-	), f.forward()...)
+	), r.forward())
 }

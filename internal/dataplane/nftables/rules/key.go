@@ -4,7 +4,6 @@ package rules
 
 import (
 	"net/netip"
-	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -64,16 +63,20 @@ func outside() []nfnl.Expr {
 
 // nodePort is like destination, but loads the unspecified address. It matches only packets to an address of the machine
 // that answers NodePorts. Package localhost serves those at the loopback.
-func (f *Family) nodePort() []nfnl.Expr {
+func (r Table) nodePort() []nfnl.Expr {
 	loopback := []byte{127}
-	if f.Is6 {
+	if r.Is6 {
 		loopback = netip.IPv6Loopback().AsSlice()
 	}
-	return slices.Concat(f.destination(nfnl.Immediate(nfnl.R(rKey+1), make([]byte, f.addrLen))), seq(
-		f.service(), // before the look-up of the route, which costs more
-		f.load(f.daddr, f.rAfter()), nfnl.Cmp(nfnl.NotEqual, nfnl.R(f.rAfter()), loopback),
-		nfnl.Lookup(SetNodePorts, nfnl.R(f.rAfter())),
-		nfnl.DestinationType(nfnl.R(rFirst)), nfnl.Cmp(nfnl.Equal, nfnl.R(rFirst), nfnl.Number(unix.RTN_LOCAL))))
+	match := append(r.destination(nfnl.Immediate(nfnl.R(rKey+1), make([]byte, r.addrLen))),
+		r.service(), // before the look-up of the route, which costs more
+		r.load(r.daddr, r.rAfter()), nfnl.Cmp(nfnl.NotEqual, nfnl.R(r.rAfter()), loopback),
+		nfnl.Lookup(SetNodePorts, nfnl.R(r.rAfter())))
+	if r.NoFib {
+		return match
+	}
+	return append(match,
+		nfnl.DestinationType(nfnl.R(rFirst)), nfnl.Cmp(nfnl.Equal, nfnl.R(rFirst), nfnl.Number(unix.RTN_LOCAL)))
 }
 
 // keys returns the ways to load a packet's key, in the order in which the rules try them.

@@ -59,10 +59,19 @@ type Table struct {
 	*Family
 	Name    string
 	Clients int // limit of clients that session affinity remembers
-	// AllAddrs adds the rules for frontends with the unspecified address. They need the kernel module nft_fib.
+	// AllAddrs adds the rules for frontends with the unspecified address.
 	AllAddrs bool
 	// Liberal leaves out the rules that drop invalid packets, as kube-proxy does with nf_conntrack_tcp_be_liberal.
 	Liberal bool
+	// NoNumgen and NoFib choose the rules for a kernel without these expressions. With NoFib, SetNodePorts must have only
+	// addresses of the machine.
+	NoNumgen, NoFib bool
+}
+
+// For returns the table with the rules that a kernel can run.
+func (r Table) For(kernel *nfnl.Conn) Table {
+	r.NoNumgen, r.NoFib = kernel.Lacks(r.ID, nfnl.Random(2, nfnl.R(0))), r.AllAddrs && kernel.LacksFib(r.ID)
+	return r
 }
 
 func (r Table) Chains() []nfnl.Chain {

@@ -8,11 +8,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -61,20 +59,12 @@ var guestLinks = regexp.MustCompile(`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl
 	`cilium_|kube-bridge|kube-dummy|vxlan\.calico|vxlan-v6\.calico|weave|antrea-|podman|` +
 	`(pod|eni|azv|gke|br-)[0-9a-f]{11,}$)`)
 
-// settleTime lets the kernel's events about a new link come together. They are many, and every pod brings a link.
-const settleTime = 200 * time.Millisecond
-
 // WatchLinks calls found with the links of a namespace, and again whenever they have changed, until ctx ends. Then it
 // returns nil. A link with one of the node's own addresses counts whatever its name is.
 func WatchLinks(ctx context.Context, ns netns.NS, own []netip.Addr, found func([]Link)) error {
-	events, err := linkEvents(ns)
-	if err != nil {
-		return fmt.Errorf("watch the links in %s: %w", ns, err)
-	}
-	defer events.Close()
-	defer context.AfterFunc(ctx, func() { events.Close() })()
 	var last []Link
-	for first := true; ctx.Err() == nil; first = false {
+	first := true
+	return ns.WatchLinks(ctx, func() error {
 		links, err := listLinks(ns, own, last)
 		if err != nil {
 			return fmt.Errorf("list the links in %s: %w", ns, err)
@@ -82,40 +72,9 @@ func WatchLinks(ctx context.Context, ns netns.NS, own []netip.Addr, found func([
 		if first || !reflect.DeepEqual(links, last) {
 			found(links)
 		}
-		last = links
-		awaitEvents(events)
-	}
-	return nil
-}
-
-// linkEvents opens a socket that receives a message whenever a link or an address changes.
-func linkEvents(ns netns.NS) (events *os.File, err error) {
-	err = ns.Do(func() error {
-		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
-		if err != nil {
-			return err
-		}
-		const groups = unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
-		if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: groups}); err != nil {
-			unix.Close(fd)
-			return err
-		}
-		events = os.NewFile(uintptr(fd), "links")
+		first, last = false, links
 		return nil
 	})
-	return events, err
-}
-
-// awaitEvents returns settleTime after the next event, or when the socket is closed. The content of events does not
-// matter, and neither does the error that says that some were lost.
-func awaitEvents(events *os.File) {
-	var buf [1]byte
-	_ = events.SetReadDeadline(time.Time{})
-	_, err := events.Read(buf[:])
-	_ = events.SetReadDeadline(time.Now().Add(settleTime))
-	for err == nil || errors.Is(err, unix.ENOBUFS) {
-		_, err = events.Read(buf[:])
-	}
 }
 
 // listLinks returns the Ethernet links that speak for themselves, as ports of a bridge or a bond do not.

@@ -1,0 +1,54 @@
+//go:build linux
+
+package doctor
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	ownTable = regexp.MustCompile(`(?m)^\s*table\s+(ip6?\s+minato(?:-\S+)?)\s*\{`)
+	included = regexp.MustCompile(`(?m)^\s*include\s+"([^"]+)"`)
+)
+
+// SaveFirewall writes the ruleset without minato's tables.
+const SaveFirewall = `nft list ruleset | sed -E '/^table ip6? minato(-.*)? \{/,/^\}/d'`
+
+// SavedTables looks for minato's tables in the files that systems load at boot.
+func SavedTables(_ context.Context, s System, _ Want) (Finding, error) {
+	const mostFiles = 1000
+	var found []string
+	files := []string{"/etc/nftables.conf", "/etc/sysconfig/nftables.conf", "/etc/nftables.nft"}
+	for i := 0; i < min(len(files), mostFiles); i++ {
+		text, err := s.ReadFile(files[i])
+		if errors.Is(err, fs.ErrPermission) {
+			return Finding{}, err
+		}
+		var tables []string
+		for _, m := range ownTable.FindAllSubmatch(text, -1) {
+			tables = append(tables, string(m[1]))
+		}
+		if len(tables) > 0 {
+			found = append(found, files[i]+" has a copy of table "+strings.Join(tables, ", "))
+		}
+		for _, m := range included.FindAllSubmatch(text, -1) {
+			pattern := string(m[1])
+			if !filepath.IsAbs(pattern) {
+				pattern = "/etc/" + pattern
+			}
+			matches, _ := filepath.Glob(pattern) // nft cannot read a malformed one either
+			files = append(files, slices.DeleteFunc(matches, func(f string) bool { return slices.Contains(files, f) })...)
+		}
+	}
+	if len(found) == 0 {
+		return ok("the saved firewall has no table of minato")
+	}
+	return warn("delete these tables from the file, or save it again from: "+SaveFirewall,
+		"%s; with some tables of minato, the machine boots without its firewall", strings.Join(found, "; "))
+}

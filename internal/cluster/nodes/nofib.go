@@ -1,0 +1,78 @@
+//go:build linux
+
+package nodes
+
+import (
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/nfnl"
+)
+
+// The kernels of Docker Desktop and WSL2 may lack fib, with which a rule asks the routing table. Rules then list the
+// namespace's own addresses. A new address counts as foreign until they are written again, so it opens nothing.
+
+// ownAddrs matches packets to the addresses that a namespace has in one family.
+type ownAddrs struct {
+	listed bool // the kernel lacks fib
+	list   []netip.Prefix
+}
+
+// lacksFib asks the kernel once for each family. It is safe for concurrent use.
+func (s *space) lacksFib(f nfnl.Family) bool { return s.noFib[f]() }
+
+// ownAddrs reads the addresses, if rules need them.
+func (s *space) ownAddrs(f nfnl.Family) (ownAddrs, error) {
+	if !s.lacksFib(f) {
+		return ownAddrs{}, nil
+	}
+	list, err := s.ns.LocalRanges(f == nfnl.IPv6)
+	return ownAddrs{true, list}, err
+}
+
+// rules returns rules that go on with then for packets to these addresses.
+func (o ownAddrs) rules(then ...exprs) (rules []exprs) {
+	if !o.listed {
+		return []exprs{all(exprs{nfnl.DestinationType(nfnl.R(0)),
+			nfnl.Cmp(nfnl.Equal, nfnl.R(0), nfnl.Number(unix.RTN_LOCAL))}, all(then...))}
+	}
+	for _, p := range o.list {
+		rules = append(rules, all(toRange(p), all(then...)))
+	}
+	return rules
+}
+
+// readAddrs updates the addresses of a Host node, and reports whether its rules have to follow.
+func (h *host) readAddrs() (changed bool, err error) {
+	for _, b := range h.borders {
+		if b.onHost == nil {
+			continue
+		}
+		now, err := h.ownAddrs(b.nft())
+		if err != nil {
+			return false, err
+		}
+		changed, b.onHost.addrs = changed || !slices.Equal(now.list, b.onHost.addrs.list), now
+	}
+	return changed, nil
+}
+
+// listsSources reports whether the table does the job of checkSources, with the link and the address of each pod.
+func (t portTable) listsSources() bool { return t.own.listed && t.node.Is6() }
+
+func (t portTable) sourceRules(made table) []exprs {
+	if !t.listsSources() {
+		return nil
+	}
+	made.set(nfnl.Set{Name: sourcesSet, KeyType: nfnl.Concat(nfnl.TypeIfName, nfnl.TypeAddr6),
+		KeyLen: nfnl.InterfaceBytes + 16})
+	from := source(t.node)
+	return []exprs{
+		all(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),
+			nfnl.Lookup(sourcesSet, nfnl.R(0))}, accept()),
+		all(throughLinks(nfnl.MetaIIFName, podLinkPrefix), within(from, nfnl.NotEqual, netip.MustParsePrefix("fe80::/64")),
+			drop()),
+	}
+}

@@ -1,0 +1,61 @@
+//go:build linux
+
+package nodes
+
+import (
+	"encoding/json"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/nfnl"
+)
+
+// People save their firewall with `nft list ruleset`, and so load a copy of the host's table at every boot, even after
+// the cluster is gone. The copy must load, and must do nothing.
+
+// savedCopyRule begins each chain of the host's table. Here it never matches, because a wide constant overwrites the
+// packet's length with 0. The language of nft has no words for that, so a copy accepts every packet.
+func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
+	return nfnl.Rule{Family: t.Family, Table: t.Name, Chain: chain, Comment: savedCopyComment, Exprs: exprs{
+		nfnl.Meta(unix.NFT_META_LEN, nfnl.R(1)), nfnl.Immediate(nfnl.R(0), make([]byte, 8)),
+		nfnl.Cmp(nfnl.NotEqual, nfnl.R(1), nfnl.Number(0)), nfnl.Decide(nfnl.Verdict{Code: nfnl.Accept})}}
+}
+
+const savedCopyComment = "matches only in a saved copy of this table"
+
+// isSavedCopy reports whether nft has loaded a table from a file.
+func (s *space) isSavedCopy(t nfnl.Table) bool {
+	rules, _ := s.nft.Rules(t.Family, t.Name, "forward") // in doubt, the table is in use
+	return len(rules) > 0 && rules[0].Comment == savedCopyComment && len(rules[0].Exprs) < len(savedCopyRule(t, "").Exprs)
+}
+
+// maxComment is the longest comment that nft reads.
+const maxComment = 128
+
+// encodeBefore encodes changes for the comment of a table, as words NAME:BEFORE:OURS. It leaves out those that do not
+// fit; the first one is forwarding itself.
+func encodeBefore(before []sysctlChange) (comment string) {
+	for _, s := range before {
+		next := strings.TrimSpace(comment + " " + s.Name + ":" + s.Before + ":" + s.Ours)
+		if len(next) <= maxComment && !strings.Contains(next, `"`) {
+			comment = next
+		}
+	}
+	return comment
+}
+
+// decodeBefore reverses encodeBefore, and reads the JSON of older releases. It returns nil for any other comment.
+func decodeBefore(comment string) (before []sysctlChange) {
+	if json.Unmarshal([]byte(comment), &before) == nil {
+		return before
+	}
+	for word := range strings.FieldsSeq(comment) {
+		parts := strings.Split(word, ":")
+		if len(parts) != 3 || !strings.HasPrefix(word, "net/") {
+			return nil
+		}
+		before = append(before, sysctlChange{parts[0], parts[1], parts[2]})
+	}
+	return before
+}
