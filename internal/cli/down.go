@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -58,7 +59,8 @@ func parseShutdownGrace(text string) (time.Duration, error) {
 }
 
 func deleteCommand(o *options) *cobra.Command {
-	return &cobra.Command{
+	var keepImages bool
+	cmd := &cobra.Command{
 		Use:     "delete",
 		Short:   "Stop the cluster and delete everything that belongs to it",
 		Long:    "This includes the data of persistent volumes. The command first lists their claims, with the size of the data.",
@@ -73,18 +75,25 @@ func deleteCommand(o *options) *cobra.Command {
 				return err
 			}
 			_, exists, err := inst.Load()
-			if err := teardown.Delete(c.Context(), inst, c.ErrOrStderr()); err != nil {
+			_, noImages := os.Stat(inst.ImagesDir())
+			if err := teardown.Delete(c.Context(), inst, keepImages, c.ErrOrStderr()); err != nil {
 				return err
 			}
 			if saved, _ := doctor.SavedTables(c.Context(), doctor.Host{}, doctor.Want{}); saved.Do != "" {
 				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", saved.Found, saved.Do)
 			}
-			if err == nil && !exists {
+			switch {
+			case err == nil && !exists && noImages != nil:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s does not exist (no state in %s)\n", inst.Name, inst.StateDir)
-				return nil
+			case keepImages:
+				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted; its images stay in %s\n", inst.Name, inst.StateDir)
+			default:
+				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted\n", inst.Name)
 			}
-			fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted\n", inst.Name)
 			return nil
 		}),
 	}
+	cmd.Flags().BoolVar(&keepImages, "keep-images", false,
+		"keep the pulled and loaded images for the next cluster with this state folder")
+	return cmd
 }

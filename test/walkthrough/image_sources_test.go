@@ -36,6 +36,7 @@ func TestImagesComeFromFoldersAndMirrorsAndAreRemoved(t *testing.T) {
 	t.Run("formats", s.formats)
 	t.Run("remove", s.remove)
 	t.Run("registry hosts", s.registryHosts)
+	t.Run("delete --keep-images", s.keep)
 }
 
 type imageSources struct {
@@ -54,10 +55,10 @@ func (s imageSources) expect(t *testing.T, line string, code int, wants ...strin
 }
 
 // runs starts a pod, and checks the version that it logs.
-func (s imageSources) runs(t *testing.T, pod, image, version string) {
+func (s imageSources) runs(t *testing.T, pod, image, version string, flags ...string) {
 	t.Helper()
-	s.Kubectl(t, "run", pod, "--image="+image, "--image-pull-policy=Always",
-		`--overrides={"spec":{"terminationGracePeriodSeconds":0}}`)
+	s.Kubectl(t, append([]string{"run", pod, "--image=" + image, "--image-pull-policy=Always",
+		`--overrides={"spec":{"terminationGracePeriodSeconds":0}}`}, flags...)...)
 	world.Eventually(t, podTime, func() error {
 		if r := s.Verb("kubectl", "logs", pod); r.Stdout != "version "+version+"\n" {
 			return fmt.Errorf("%s logs %q:\n%s", pod, r.Output(), s.Kubectl(t, "get", "events"))
@@ -206,4 +207,17 @@ func (s imageSources) registryHosts(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func (s imageSources) keep(t *testing.T) {
+	s.expect(t, "minato delete --keep-images", 0, "its images stay")
+	const kept = ".minato containerd images root\n"
+	if r := s.Shell(s.StateDir, "echo $(LC_ALL=C ls -A; ls -A containerd)"); r.Stdout != kept {
+		t.Fatalf("the state folder has %q, want %q", r.Output(), kept)
+	}
+	s.expect(t, "minato up --detach --nodes 1 --kubeconfig "+s.UserKubeconfig(), 0)
+	s.expect(t, "kubectl get pods", 0, "No resources")
+	for _, tag := range []string{"origin", "loaded"} { // the registries are gone
+		s.runs(t, tag, "mirrored.test/app:"+tag, tag, "--image-pull-policy=IfNotPresent")
+	}
 }

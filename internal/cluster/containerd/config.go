@@ -39,11 +39,14 @@ func (c Config) CNIBinDir() string { return filepath.Join(c.Dir, "cni", "bin") }
 // CNIConfDir returns the folder for the configuration of the CNI network, see cni.Install.
 func (c Config) CNIConfDir() string { return filepath.Join(c.Dir, "cni", "conf") }
 
+// Root returns the folder with the pulled images, and the unpacked layers of all images.
+func (c Config) Root() string { return filepath.Join(c.Dir, "root") }
+
 func (c Config) files() files {
 	return files{
 		config: filepath.Join(c.Dir, "config.toml"), log: filepath.Join(c.Dir, "containerd.log"),
 		pid: filepath.Join(c.RunDir, "containerd.pid"), socket: c.Socket(),
-		root: filepath.Join(c.Dir, "root"), state: filepath.Join(c.RunDir, "state"), runc: filepath.Join(c.RunDir, "runc"),
+		root: c.Root(), state: filepath.Join(c.RunDir, "state"), runc: filepath.Join(c.RunDir, "runc"),
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 	"time"
 
 	"minato/internal/model"
@@ -156,8 +158,8 @@ func (i Instance) CNISocket() string { return i.inRun("cni.sock") }
 // HandoverSocket passes the sockets of the running process to its replacement. Only root may use it.
 func (i Instance) HandoverSocket() string { return i.inRun("handover.sock") }
 
-// Remove deletes the state folder. It refuses a folder without minato's marker.
-func (i Instance) Remove() error {
+// Remove deletes the state folder, or all of it but the paths to keep. It refuses a folder without minato's marker.
+func (i Instance) Remove(keep ...string) error {
 	switch _, err := os.Stat(i.inState(marker)); {
 	case err == nil:
 	case !errors.Is(err, fs.ErrNotExist):
@@ -168,19 +170,29 @@ func (i Instance) Remove() error {
 		}
 		return fmt.Errorf("%s is not marked as minato's; remove it yourself if nobody needs it", i.StateDir)
 	}
-	entries, err := os.ReadDir(i.StateDir)
-	for _, e := range entries {
-		if e.Name() != marker { // it goes last, so that a removal can be repeated, and the folder stays locked
-			err = errors.Join(err, os.RemoveAll(i.inState(e.Name())))
-		}
-	}
-	if err == nil {
+	// The marker goes last, so that a removal can be repeated, and the folder stays locked.
+	err := removeExcept(i.StateDir, append(keep, i.inState(marker)))
+	if err == nil && len(keep) == 0 {
 		err = os.RemoveAll(i.StateDir)
 	}
 	if err != nil {
 		return fmt.Errorf("remove the state: %w", err)
 	}
 	return nil
+}
+
+func removeExcept(path string, keep []string) error {
+	if slices.Contains(keep, path) {
+		return nil
+	}
+	if !slices.ContainsFunc(keep, func(k string) bool { return strings.HasPrefix(k, path+string(filepath.Separator)) }) {
+		return os.RemoveAll(path)
+	}
+	entries, err := os.ReadDir(path)
+	for _, e := range entries {
+		err = errors.Join(err, removeExcept(filepath.Join(path, e.Name()), keep))
+	}
+	return err
 }
 
 // Node is the configuration of one node.

@@ -78,7 +78,7 @@ func DownFromInside(ctx context.Context, inst instance.Instance, grace time.Dura
 
 // Delete is Down without grace, and also removes the state, the run folder and the context in the user's kubeconfig.
 // First it says which persistent volumes it removes.
-func Delete(ctx context.Context, inst instance.Instance, out io.Writer) error {
+func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io.Writer) error {
 	p := progress.To(out)
 	if err := announceVolumes(inst, p); err != nil {
 		return err
@@ -101,7 +101,11 @@ func Delete(ctx context.Context, inst instance.Instance, out io.Writer) error {
 				return err
 			}
 		}
-		return errors.Join(inst.Remove(), os.RemoveAll(inst.RunDir), removeIfEmpty(filepath.Dir(inst.RunDir)),
+		var keep []string
+		if keepImages {
+			keep = []string{inst.ImagesDir(), containerdConfig(inst).Root()}
+		}
+		return errors.Join(inst.Remove(keep...), os.RemoveAll(inst.RunDir), removeIfEmpty(filepath.Dir(inst.RunDir)),
 			removeIfEmpty(filepath.Dir(inst.StateDir)))
 	})
 }
