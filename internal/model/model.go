@@ -33,6 +33,13 @@ var (
 	DNSService = ServiceName{Namespace: "kube-system", Name: "kube-dns"}
 )
 
+// MachineName is the name of the user's machine in the DNS of `minato up`. For clients that only have the API,
+// DNSService has the addresses in MachineAnnotation, as a JSON list.
+const (
+	MachineName       = "host.minato.internal"
+	MachineAnnotation = "minato.io/host-addresses"
+)
+
 // The label by which DNSService selects its pods, whichever program they run.
 const (
 	DNSLabel, DNSValue = "k8s-app", "kube-dns"

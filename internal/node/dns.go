@@ -35,6 +35,7 @@ type DNSConfig struct {
 	Port      uint16
 	Clients   []netip.Prefix   // whose questions are answered; none: everybody's. With Port, nodes and pods may always ask
 	Upstreams []netip.AddrPort // know all other names; none: those in this machine's resolv.conf
+	Machine   []netip.Addr     // of model.MachineName; none: that name is forwarded
 	Shared    bool             // other programs may want port 53 in the namespace too
 	File      string           // keeps the names for the next process; empty: they are not kept
 	Pod       bool             // Node stands for an ordinary pod, see NewPod
@@ -67,7 +68,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	}
 	c := dnsserver.Config{
 		Netns: ns, Addrs: cfg.Zone.Addrs, Port: 53, Table: d.table, Log: cfg.Log, Handover: cfg.Sockets, Shared: cfg.Shared,
-		Metrics: 9153, Clients: cfg.Clients, Settings: defaults,
+		Metrics: 9153, Clients: cfg.Clients, Settings: defaults, Machine: cfg.Machine,
 		Cluster: cfg.Zone.Reverse, // the host cannot reach these ranges; other upstreams are asked from its namespace
 	}
 	if cfg.Port != 0 { // the LAN can reach the node's addresses; metrics are among those of the node

@@ -31,6 +31,7 @@ func (u *up) startAPI() error {
 		Dir: u.inst.StateDir, Listeners: append([]net.Listener{u.apiLoopback, forNodes}, u.published.API...),
 		Advertise:    u.apiAddr(),
 		ServiceCIDRs: u.cfg.ServiceCIDRs(), DNSAddrs: u.cfg.DNSAddrs(), ClusterDomain: u.cfg.ClusterDomain,
+		Machine:   u.machineAddrs,
 		NodePorts: apiserver.PortRange{First: 30000, Last: 32767}, Dial: u.dial, Log: u.opt.Log,
 		CertificateLifetime: u.cfg.CertificateLifetime, Notice: warn, Seed: gateways.Seed,
 		PolicyWarning: u.policies.policyWarning, Instance: u.gate, Services: u.gate,

@@ -17,6 +17,7 @@ import (
 	"minato/internal/dns/listen"
 	"minato/internal/model"
 	"minato/internal/node"
+	"minato/internal/run/container"
 	"minato/internal/run/fleet"
 	"minato/internal/run/instance"
 	"minato/internal/run/machine"
@@ -113,8 +114,22 @@ func (u *up) makeFleet(conditions map[string]string) error {
 		}
 		all = append(all, model.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: u.cfg.NodePodCIDRs(i), Netns: ns.Path()})
 	}
-	u.fleet = fleet.New(c, all)
+	u.fleet, u.machineAddrs = fleet.New(c, all), u.findMachine()
 	return nil
+}
+
+// findMachine returns the addresses at which pods reach the user's machine. Who publishes no ports works inside the
+// container, as in a CI job.
+func (u *up) findMachine() []netip.Addr {
+	if u.cfg.Host {
+		return u.cfg.Nodes[0].Addrs
+	}
+	if u.cfg.Publish {
+		if addrs, ok := container.EngineHost(u.Context(), u.network.Gateway); ok {
+			return addrs
+		}
+	}
+	return u.cfg.HostAddrs()
 }
 
 // dnsConfig is the DNS of a node. Until there is an API, no pods are known.
@@ -124,7 +139,7 @@ func (u *up) dnsConfig(n *fleet.Node) node.DNSConfig {
 		Zone: dns.Zone{Domain: u.cfg.ClusterDomain, Reverse: append(u.cfg.ServiceCIDRs(), u.cfg.PodCIDRs()...),
 			Addrs: u.cfg.DNSAddrs(), Service: model.DNSService},
 		Clients:   slices.Concat(u.cfg.PodCIDRs(), u.cfg.NodeCIDRs(), u.cfg.ServiceCIDRs()),
-		Upstreams: u.cfg.UpstreamDNS, Shared: u.cfg.Host, File: u.inst.NamesFile(n.Name),
+		Upstreams: u.cfg.UpstreamDNS, Shared: u.cfg.Host, File: u.inst.NamesFile(n.Name), Machine: u.machineAddrs,
 		PodExists: func(namespace, addr string) bool {
 			api := u.api.Load()
 			return api != nil && api.HasPod(namespace, addr)

@@ -21,6 +21,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -97,16 +98,17 @@ type up struct {
 	limits  *connlimit.Limits // of connections to the sockets
 	*lifecycle.Process
 
-	apiLoopback net.Listener
-	published   publish.Ports
-	network     *nodes.Network
-	fleet       *fleet.Fleet
-	neighbours  *neighbours.Neighbours // nil if no other machines are on the nodes' network
-	containerd  *containerd.Daemon
-	images      *images.Store
-	gate        *publish.Gate
-	api         atomic.Pointer[apiserver.Server]
-	policies    enforcer
+	apiLoopback  net.Listener
+	published    publish.Ports
+	machineAddrs []netip.Addr // of model.MachineName
+	network      *nodes.Network
+	fleet        *fleet.Fleet
+	neighbours   *neighbours.Neighbours // nil if no other machines are on the nodes' network
+	containerd   *containerd.Daemon
+	images       *images.Store
+	gate         *publish.Gate
+	api          atomic.Pointer[apiserver.Server]
+	policies     enforcer
 }
 
 // Up starts the instance, and returns when its nodes are ready. The instance ends with ctx. After an error, pods that

@@ -80,9 +80,15 @@ func TestAClusterOutlivesItsContainers(t *testing.T) {
 		c.run(t, "", "kubectl -n blog delete pods --all", "deleted")
 		c.await(t, "! grep -s '^State:.Z' /proc/[0-9]*/status | grep .", "")
 	})
+	t.Run("a pod reaches the engine's host by name", func(t *testing.T) {
+		netnstest.ServeTCP(t, c.host, "database", "0.0.0.0:5432")
+		c.run(t, "", "kubectl -n shop exec deploy/web -- nc -w 5 host.minato.internal 5432", "database")
+	})
 	t.Run("a successor keeps the container alive", func(t *testing.T) {
+		c.run(t, "", "echo 192.0.2.7 host.docker.internal >>/etc/hosts", "")
 		c.run(t, "", "minato up --replace --detach", "ready in")
 		c.await(t, "test $(grep -slx minato /proc/[0-9]*/comm | wc -l) = 2; sleep 2", "") // the first one, and the new one
+		c.await(t, "kubectl -n shop exec deploy/web -- nslookup host.minato.internal.", "192.0.2.7")
 		whole(t, c)
 	})
 	t.Run("a second container does not get the volume", func(t *testing.T) {

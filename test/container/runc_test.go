@@ -68,7 +68,7 @@ func (e *engine) create(t testing.TB, flags ...string) *container {
 	c := &container{engine: e, id: netnstest.Name(fmt.Sprint("c", e.made)), dir: t.TempDir(),
 		addr: fmt.Sprintf("172.18.%d.2", e.made)}
 	unpack := exec.Command("sh", "-ec", "mkdir root; tar -xC root; echo nameserver 127.0.0.11 >root/etc/resolv.conf; "+
-		"runc spec")
+		"touch root/.dockerenv; runc spec")
 	unpack.Dir, unpack.Stdin = c.dir, mutate.Extract(e.image)
 	out, err := unpack.CombinedOutput()
 	text, errRead := os.ReadFile(filepath.Join(c.dir, "config.json"))

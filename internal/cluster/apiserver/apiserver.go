@@ -42,6 +42,8 @@ type Config struct {
 	// ServiceCIDRs are the ranges of ClusterIPs, one for each IP family. Services that ask for no family get an address
 	// of the first range. The first address of that range belongs to the kubernetes Service.
 	ServiceCIDRs []netip.Prefix
+	// Machine is the value of model.MachineAnnotation.
+	Machine []netip.Addr
 	// DNSAddrs are the ClusterIPs of kube-system/kube-dns, inside ServiceCIDRs.
 	DNSAddrs []netip.Addr
 	// ClusterDomain is the DNS zone of the cluster, without a final dot.

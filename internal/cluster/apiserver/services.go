@@ -1,7 +1,9 @@
 package apiserver
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -55,6 +57,9 @@ func (s *systemServices) keep(ctx context.Context, services cache.SharedIndexInf
 			every = nextLook
 			close(s.exist)
 		}
+		if err == nil { // the start does not wait for this, since a webhook may refuse it
+			err = s.annotate(ctx)
+		}
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Log.Debug("creating the system Services failed; trying again", "error", err)
 		}
@@ -81,6 +86,19 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 		return fmt.Errorf("set the endpoint of the Service kubernetes: %w", err)
 	}
 	return nil
+}
+
+// annotate keeps model.MachineAnnotation up to date.
+func (s *systemServices) annotate(ctx context.Context) error {
+	services := s.client.CoreV1().Services(model.DNSService.Namespace)
+	addrs, _ := json.Marshal(s.cfg.Machine) // addresses are texts
+	svc, err := services.Get(ctx, model.DNSService.Name, metav1.GetOptions{})
+	if err != nil || cmp.Or(svc.Annotations[model.MachineAnnotation], "null") == string(addrs) {
+		return err
+	}
+	metav1.SetMetaDataAnnotation(&svc.ObjectMeta, model.MachineAnnotation, string(addrs))
+	_, err = services.Update(ctx, svc, metav1.UpdateOptions{})
+	return err
 }
 
 // allocates returns an error until ClusterIPs of every IP family can be allocated.

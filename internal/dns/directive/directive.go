@@ -33,6 +33,8 @@ type Settings struct {
 	// Ports has the server blocks on the Corefile's other ports. Only forwards to 127.0.0.1 and such a port reach them.
 	Ports map[uint16]Settings
 
+	Machine []netip.Addr // of model.MachineName; none: that name is like any other
+
 	LogQuestions bool // every question
 	LogErrors    bool // forwarded questions without an answer
 }

@@ -33,6 +33,9 @@ func (c *Blocks) resolve(cluster func(string) dns.Resolution, name string, clien
 		}
 	}
 	r := b.resolve(cluster, cmp.Or(rewritten, name), q)
+	if (r.Outside || r.By == "forward") && c.IsMachine(q.Name.Wire()) {
+		r = dns.Resolution{Exists: true, Addrs: c.Machine}
+	}
 	if r.Rewritten = rewritten; r.CNAME != "" && len(r.Addrs) == 0 && (r.Outside || r.By != "") {
 		target := c.resolve(cluster, r.CNAME, client, aliases+1)
 		r.Addrs, r.Outside, r.Servers, r.By = target.Addrs, target.Outside, target.Servers, cmp.Or(r.By, target.By)

@@ -17,6 +17,9 @@ func (r *responder) outside(set *directive.Blocks, out, b []byte) []byte {
 	q, route := &r.q, r.block.Route(r.q.name.Wire())
 	q.shuffle = r.block.Shuffles()
 	switch {
+	case set.IsMachine(q.name.Wire()):
+		r.count.reply(r.zone, dns.RcodeSuccess)
+		return q.write(out, recursion(set)|flagAA, set.MachineReply(directive.Question{Name: &q.name, Type: q.qtype}))
 	case route == nil && r.block.Fails():
 		return r.finish(out, recursion(set), dns.RcodeServFail, 0, 0, 0)
 	case route == nil:

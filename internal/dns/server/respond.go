@@ -70,7 +70,7 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	}
 	r.zone = ownZone
 	r.count.question(ownZone, q)
-	if a.Chase != "" && (a.Inside || set.OwnNames()) {
+	if a.Chase != "" && (a.Inside || set.OwnNames() || set.IsMachine([]byte(a.Chase))) {
 		return r.followExternalName(set, out, b, a)
 	}
 	if a.Chase != "" {

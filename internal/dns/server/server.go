@@ -67,6 +67,7 @@ type Config struct {
 	Member func(netip.Addr) bool
 
 	Settings      directive.Settings // in force until Configure is called
+	Machine       []netip.Addr       // see directive.Settings; it holds with all settings
 	UpstreamNetns netns.NS           // namespace from which upstreams are asked: the host's, where 127.0.0.53 works
 	Cluster       []netip.Prefix     // ranges of Services and pods; upstreams in these are asked from Netns
 
@@ -136,6 +137,7 @@ func (s *Server) Configure(c directive.Settings) error {
 	if err != nil {
 		return err
 	}
+	c.Machine = s.cfg.Machine
 	next, err := c.Compile()
 	if err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"minato/internal/dataplane/kubeproxy"
 	"minato/internal/dns"
 	"minato/internal/dns/corefile"
+	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/installed"
@@ -129,6 +130,12 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 	if s.DNS != nil {
 		w.Corefile = readCorefile(s.DNS, table, i)
 		w.Zone.Options.Domains = table.View().Domains()
+	} else if len(i.Machine) > 0 {
+		blocks, err := directive.Settings{Machine: i.Machine, Forward: []forward.Rule{resolvers}}.Compile()
+		if err != nil {
+			return nil, err
+		}
+		w.Corefile.Resolve = blocks.Resolve
 	}
 	c := &Cluster{World: w, inventory: i}
 	c.World.Names = names(sync.OnceValue(func() dns.View {
@@ -143,13 +150,15 @@ type names func() dns.View
 
 func (n names) Resolve(name string) dns.Resolution { return n().Resolve(name) }
 
+var resolvers = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
+
 // readCorefile applies a Corefile to a table, and returns the rest of it.
 func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) explain.Corefile {
-	config, err := corefile.Parse(c.Corefile, c.Custom,
-		corefile.Host{Domain: i.Domain, Pod: true, Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}})
+	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Host{Domain: i.Domain, Pod: true, Resolvers: resolvers})
 	if err != nil {
 		return explain.Corefile{Unread: []string{err.Error()}}
 	}
+	config.Server.Machine = i.Machine
 	blocks, err := config.Server.Compile()
 	if err != nil {
 		return explain.Corefile{Unread: []string{err.Error()}}

@@ -2,6 +2,7 @@
 //
 //	init.go    the first process of a container, which lives as long as the instance
 //	cgroup.go  lets the container's cgroup pass its controllers on to pods
+//	host.go    finds the machine that runs the container
 package container
 
 import (

@@ -43,6 +43,7 @@ type Inventory struct {
 	FlannelVXLAN  map[string]bool               // the nodes that reach the pods of other nodes through this tunnel
 	CalicoTunnels map[string][]netip.Addr       // see explain.World
 	Engine        *netpol.Engine                // of `minato up`, if that has NetworkPolicies
+	Machine       []netip.Addr                  // of model.MachineName, with `minato up`
 
 	// Assumed says what was taken for granted about Gateways and routes.
 	Assumed map[model.ObjectRef]model.Assumption
@@ -195,5 +196,9 @@ func (c *collection) addService(o *corev1.Service) {
 	var e netpol.Engine
 	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[netpol.EngineAnnotation]), &e) == nil {
 		c.Engine = &e
+	}
+	var machine []netip.Addr
+	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[model.MachineAnnotation]), &machine) == nil {
+		c.Machine = machine
 	}
 }
