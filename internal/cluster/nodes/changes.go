@@ -94,11 +94,14 @@ func classify(m syscall.NetlinkMessage, concerns func(netip.Prefix) bool) change
 		if len(m.Data) >= unix.SizeofIfAddrmsg && m.Data[3] != unix.RT_SCOPE_LINK {
 			return addressesChanged
 		}
-	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE: // struct rtmsg: family, length, and the protocol at offset 5
+	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE: // struct rtmsg: family, length, the protocol at offset 5, the type at 7
 		if len(m.Data) < unix.SizeofRtMsg {
 			break
 		}
 		dst, _ := netip.AddrFromSlice(nfnl.Attr(m.Data[unix.SizeofRtMsg:], unix.RTA_DST))
+		if m.Data[7] == unix.RTN_LOCAL && !(dst.Is6() && dst.IsLinkLocalUnicast()) { // see ownAddrs
+			return addressesChanged
+		}
 		if !dst.IsValid() || m.Data[5] == byte(routeProtocol) || concerns(netip.PrefixFrom(dst, int(m.Data[1]))) {
 			return routesChanged
 		}

@@ -44,7 +44,9 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 		b.clampMSS(t)
 		t.chain("postrouting", "nat", nfnl.Postrouting, nfnl.PrioritySNAT, b.masquerade()...)
 	}
-	return h.commit(batch)
+	err := h.commit(batch)
+	h.moved = h.moved && err != nil
+	return err
 }
 
 // hasTables reports whether the host has the table of each family.

@@ -22,6 +22,7 @@ type host struct {
 	before  []sysctlChange // parameters that forwarding has changed
 	journal *journal
 	written string   // the tables, as fingerprint has read them after repairTables wrote them
+	moved   bool     // the tables list outdated ownAddrs
 	outside []string // the outsideLinks in the tables
 }
 
@@ -42,7 +43,7 @@ func (h *host) guard(j *journal) (err error) {
 	if h.outside, err = outsideLinks(h.space); err != nil {
 		return err
 	}
-	if _, err := h.readAddrs(); err != nil {
+	if err := h.readAddrs(); err != nil {
 		return err
 	}
 	if h.before, err = h.forwarding().observe(j, h.borders); err != nil {
@@ -199,12 +200,11 @@ func (h *host) repairFilter() error {
 	if err != nil {
 		return err
 	}
-	moved, err := h.readAddrs()
-	if err != nil {
+	if err := h.readAddrs(); err != nil {
 		return err
 	}
 	filtered, err := h.hasTables()
-	if err != nil || filtered && !moved && slices.Equal(outside, h.outside) {
+	if err != nil || filtered && !h.moved && slices.Equal(outside, h.outside) {
 		return err
 	}
 	h.log.Info("recreating the packet filter of the host", "existed", filtered, "uplinks", outside)
@@ -228,12 +228,12 @@ func (h *host) repairTables() error {
 	return err
 }
 
-// fingerprint describes the rules in the host's tables, without their counters.
+// fingerprint describes the rules in the host's tables, without their counters. It is empty for a saved copy.
 func (h *host) fingerprint() (string, error) {
 	var all []byte
 	for _, b := range h.borders {
 		rules, err := h.nft.Rules(b.nft(), TableName(h.instance), "")
-		if err != nil {
+		if err != nil || fromSavedCopy(rules) {
 			return "", err
 		}
 		for _, r := range rules {

@@ -134,7 +134,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	if err != nil {
 		return err
 	}
-	if err := made.repairPodRoutes(); err != nil {
+	if err := errors.Join(made.repairPodRoutes(), made.recallSources()); err != nil {
 		return err
 	}
 	return made.ports.load()

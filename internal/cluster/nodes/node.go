@@ -117,20 +117,35 @@ func isPodRoute(r netlink.Route) bool {
 	return r.Type == unix.RTN_UNICAST && r.Gw == nil && prefixOf(r.Dst).IsSingleIP()
 }
 
+// podLinks returns the index of the link that leads to each address of a pod in one family. It reads the neighbour
+// entries, which outlive routes and tables.
+func (n *node) podLinks(family int) (map[netip.Addr]int, error) {
+	known, err := netns.Dump(func() ([]netlink.Neigh, error) {
+		return n.NeighList(0, netlinkFamily(n.families[family].ipv6()))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list neighbours in %s: %w", n.ns, err)
+	}
+	links := map[netip.Addr]int{}
+	for _, k := range known {
+		if addr, _ := netip.AddrFromSlice(k.IP); k.State&netlink.NUD_PERMANENT != 0 && n.PodCIDRs[family].Contains(addr) {
+			links[addr] = k.LinkIndex
+		}
+	}
+	return links, nil
+}
+
 // repairPodRoutes restores the routes to pods, which the kernel deletes together with the node's address because it is
-// their source. The neighbour entries of the pods survive, and tell which link leads to which address.
+// their source.
 func (n *node) repairPodRoutes() error {
 	var wanted []netlink.Route
-	for i, f := range n.families {
-		known, err := netns.Dump(func() ([]netlink.Neigh, error) { return n.NeighList(0, netlinkFamily(f.ipv6())) })
+	for i := range n.families {
+		links, err := n.podLinks(i)
 		if err != nil {
-			return fmt.Errorf("list neighbours in %s: %w", n.ns, err)
+			return err
 		}
-		for _, k := range known {
-			addr, _ := netip.AddrFromSlice(k.IP)
-			if k.State&netlink.NUD_PERMANENT != 0 && n.PodCIDRs[i].Contains(addr) {
-				wanted = append(wanted, route(single(addr), netlink.Route{LinkIndex: k.LinkIndex, Src: n.Addrs[i].AsSlice()}))
-			}
+		for addr, index := range links {
+			wanted = append(wanted, route(single(addr), netlink.Route{LinkIndex: index, Src: n.Addrs[i].AsSlice()}))
 		}
 	}
 	return n.setRoutes(wanted, func(netlink.Route) bool { return false })

@@ -44,23 +44,45 @@ func (o ownAddrs) rules(then ...exprs) (rules []exprs) {
 	return rules
 }
 
-// readAddrs updates the addresses of a Host node, and reports whether its rules have to follow.
-func (h *host) readAddrs() (changed bool, err error) {
+// readAddrs updates the addresses of a Host node.
+func (h *host) readAddrs() error {
 	for _, b := range h.borders {
 		if b.onHost == nil {
 			continue
 		}
 		now, err := h.ownAddrs(b.nft())
 		if err != nil {
-			return false, err
+			return err
 		}
-		changed, b.onHost.addrs = changed || !slices.Equal(now.list, b.onHost.addrs.list), now
+		h.moved, b.onHost.addrs = h.moved || !slices.Equal(now.list, b.onHost.addrs.list), now
 	}
-	return changed, nil
+	return nil
 }
 
 // listsSources reports whether the table does the job of checkSources, with the link and the address of each pod.
 func (t portTable) listsSources() bool { return t.own.listed && t.node.Is6() }
+
+func sourceElement(link string, pod netip.Addr) nfnl.Element {
+	return nfnl.Element{Key: append(nfnl.InterfaceName(link), pod.AsSlice()...), Comment: link}
+}
+
+// recallSources tells the table of the ports about the pods of an earlier run. That may have had fib, or a firewall may
+// have deleted its table.
+func (n *node) recallSources() error {
+	i := slices.IndexFunc(n.families, Family.ipv6)
+	if i < 0 || !n.lacksFib(nfnl.IPv6) {
+		return nil
+	}
+	links, err := n.podLinks(i)
+	var all []nfnl.Element
+	for addr, index := range links {
+		if link, err := n.LinkByIndex(index); err == nil { // else the pod has just ended
+			all = append(all, sourceElement(link.Attrs().Name, addr))
+		}
+	}
+	n.ports.used, n.ports.known[i] = true, map[string][]nfnl.Element{sourcesSet: all}
+	return err
+}
 
 func (t portTable) sourceRules(made table) []exprs {
 	if !t.listsSources() {

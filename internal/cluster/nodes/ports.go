@@ -54,7 +54,7 @@ func (m *portMap) table(i int) portTable {
 // set replaces the mappings of the pod behind a link. The pod has one address in each family, or none if it
 // is gone. The caller holds the node's mutex.
 func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) error {
-	if len(ports) == 0 && !m.used && !m.table(0).listsSources() && !m.table(len(m.addrs)-1).listsSources() {
+	if len(ports) == 0 && !m.used {
 		return nil
 	}
 	if err := m.repair(); err != nil {
@@ -202,7 +202,7 @@ func (t portTable) replace(b *nfnl.Batch, old map[string][]nfnl.Element, link st
 		wanted[ownSet] = []nfnl.Element{{Key: append(pod.AsSlice(), pod.AsSlice()...), Comment: link}}
 	}
 	if t.listsSources() && pod.IsValid() {
-		wanted[sourcesSet] = []nfnl.Element{{Key: append(nfnl.InterfaceName(link), pod.AsSlice()...), Comment: link}}
+		wanted[sourcesSet] = []nfnl.Element{sourceElement(link, pod)}
 	}
 	for set, elements := range old {
 		for _, e := range elements {

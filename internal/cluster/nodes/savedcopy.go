@@ -27,7 +27,12 @@ const savedCopyComment = "matches only in a saved copy of this table"
 // isSavedCopy reports whether nft has loaded a table from a file.
 func (s *space) isSavedCopy(t nfnl.Table) bool {
 	rules, _ := s.nft.Rules(t.Family, t.Name, "forward") // in doubt, the table is in use
-	return len(rules) > 0 && rules[0].Comment == savedCopyComment && len(rules[0].Exprs) < len(savedCopyRule(t, "").Exprs)
+	return fromSavedCopy(rules)
+}
+
+func fromSavedCopy(rules []nfnl.Rule) bool {
+	return len(rules) > 0 && rules[0].Comment == savedCopyComment &&
+		len(rules[0].Exprs) < len(savedCopyRule(nfnl.Table{}, "").Exprs)
 }
 
 // maxComment is the longest comment that nft reads.
