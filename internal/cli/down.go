@@ -86,7 +86,8 @@ func deleteCommand(o *options) *cobra.Command {
 			case err == nil && !exists && noImages != nil:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s does not exist (no state in %s)\n", inst.Name, inst.StateDir)
 			case keepImages:
-				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted; its images stay in %s\n", inst.Name, inst.StateDir)
+				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted; its images stay until `minato delete --name %[1]s "+
+					"--state-dir %s`\n", inst.Name, inst.StateDir)
 			default:
 				fmt.Fprintf(c.ErrOrStderr(), "instance %s deleted\n", inst.Name)
 			}
