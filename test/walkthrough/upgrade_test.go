@@ -68,7 +68,11 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		}
 	}
 	w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
-	applyPolicy(t, w, "default", "closed", "{}") // the previous release lets everything pass
+	// A release without NetworkPolicies lets everything pass, and an update must not begin to enforce them.
+	if strings.Contains(w.Verb("up", "--help").Stdout, "--network-policy") {
+		applyPolicy(t, w, "default", "http", "{ingress: [{ports: [{port: 80}]}]}")
+	}
+	applyPolicy(t, w, "default", "closed", "{}")
 	before := objects(t, w)
 
 	ctx, stop := context.WithCancel(t.Context())
@@ -108,7 +112,8 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		t.Errorf("%d of %d connections failed, the last with: %v", client.failed, client.asked, client.last)
 	}
 
-	// An earlier release knows no table for policies, so it gets the cluster without one.
+	// An earlier release may know no table for policies, so it gets the cluster without one.
+	w.Kubectl(t, "delete", "networkpolicy", "http", "--ignore-not-found")
 	for _, mode := range []string{"enforce", "off"} {
 		mustVerb(t, w, "up", "--replace", "--detach", "--network-policy", mode)
 	}
