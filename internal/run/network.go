@@ -118,8 +118,8 @@ func (u *up) makeFleet(conditions map[string]string) error {
 	return nil
 }
 
-// findMachine returns the addresses at which pods reach the user's machine. Who publishes no ports works inside the
-// container, as in a CI job.
+// findMachine returns the addresses at which pods reach the user's machine. A container without --publish, such as a CI
+// job, counts as that machine itself.
 func (u *up) findMachine() []netip.Addr {
 	if u.cfg.Host {
 		return u.cfg.Nodes[0].Addrs

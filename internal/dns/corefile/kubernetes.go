@@ -87,7 +87,7 @@ func (r *reader) kubernetes(l *line) error {
 // maxDomains limits the further domains, because a query for a name outside the cluster is compared with each.
 const maxDomains = 256
 
-// domains records the zones of a kubernetes directive in which Services have names. The first is that of PTR records.
+// domains records the forward zones of a kubernetes directive. PTR records point into the first one.
 func (r *reader) domains(l *line, zones []string) error {
 	o, server := &r.c.Cluster, r.current()
 	for _, z := range zones {

@@ -282,7 +282,7 @@ func TestProcessesTakeTurns(t *testing.T) {
 			t.Error("without the Lease and the right to create it, there is no error")
 		}
 		api.forbidden = []string{http.MethodPost} // as with a right that is limited to a name
-		way.cut.Store(true)                       // an API that is down gives nobody a turn
+		way.cut.Store(true)                       // all wait while the API is down
 		time.AfterFunc(time.Minute, func() { way.cut.Store(false) })
 		var working atomic.Int32
 		var all sync.WaitGroup
