@@ -155,7 +155,7 @@ var rules = []struct {
 		"the engines of the proxy know no filter, no pool, no route and no other engine",
 		"an engine only does the framing, so that every decision is the same with both",
 		func(s source, imp string) bool {
-			return within(s.pkg, "internal/proxy/http1", "internal/proxy/nethttp") && strings.HasPrefix(imp, module) &&
+			return within(s.pkg, engines...) && strings.HasPrefix(imp, module) &&
 				!within(strings.TrimPrefix(imp, module), "internal/proxy/message", "internal/proxy/wire", "internal/model",
 					"internal/sys")
 		},
@@ -165,7 +165,7 @@ var rules = []struct {
 		"every filter works with both engines",
 		func(s source, imp string) bool {
 			return s.pkg == "internal/proxy/filter" &&
-				within(strings.TrimPrefix(imp, module), "internal/proxy/http1", "internal/proxy/nethttp")
+				within(strings.TrimPrefix(imp, module), engines...)
 		},
 	},
 	{

@@ -6,6 +6,8 @@ import (
 	"testing"
 )
 
+var engines = []string{"internal/proxy/http1", "internal/proxy/http2", "internal/proxy/nethttp"}
+
 // TestOnlyOneEngineSpeaksThroughNetHTTP: the other parts of the proxy may use its constants and its code for cookies
 // and passwords, but no server and no client.
 func TestOnlyOneEngineSpeaksThroughNetHTTP(t *testing.T) {

@@ -102,7 +102,7 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 		return
 	}
 	c.about.Limited, c.about.HTTP2 = limited, c.http2
-	if c.passthrough == nil && (c.http2 || a.server.cfg.Engine == route.EngineStandard) {
+	if c.passthrough == nil && c.engines.standard != nil {
 		c.engines.standard.Add(c.Conn, c.about, c.http2)
 		opened()
 		return
@@ -112,11 +112,14 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 	forget := context.AfterFunc(a.life, closeSocket)
 	about := c.about
 	ended := func() { forget(); socket.Close(); about.End(); a.served.Done() }
-	if c.passthrough != nil {
+	switch {
+	case c.passthrough != nil:
 		defer ended()
 		a.front.chain.PassThrough(a.life, c.Conn, c.about, c.passthrough, c.terminated)
-	} else {
-		c.engines.own.Serve(a.life, c.Conn, c.about, ended)
+	case c.http2:
+		c.engines.http2.Serve(c.Conn, c.about, ended)
+	default:
+		c.engines.http1.Serve(a.life, c.Conn, c.about, ended)
 	}
 }
 

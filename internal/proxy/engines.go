@@ -8,6 +8,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/proxy/filter"
 	"minato/internal/proxy/http1"
+	"minato/internal/proxy/http2"
 	"minato/internal/proxy/nethttp"
 	"minato/internal/route"
 	"minato/internal/route/table"
@@ -16,10 +17,11 @@ import (
 // engines serve the connections that were accepted with the same settings. A connection keeps them until it ends.
 type engines struct {
 	tls      *terminator
-	own      *http1.Server
-	standard *nethttp.Server
-	opening  sync.WaitGroup // the connections that may still be given to them
-	retired  chan struct{}  // closed when they get no further connections
+	http1    *http1.Server
+	http2    *http2.Server
+	standard *nethttp.Server // nil unless it takes the place of these two
+	opening  sync.WaitGroup  // the connections that may still be given to them
+	retired  chan struct{}   // closed when they get no further connections
 }
 
 // maxEngines bounds the engines of an acceptor, because the owner of a Gateway can change its settings without end.
@@ -58,17 +60,22 @@ func (a *acceptor) enginesFor(c model.Connections) *engines {
 	}
 	cfg, chain := &a.server.cfg, a.front.chain
 	silence, idle := cfg.Timeouts.Client, cmp.Or(c.Idle, cfg.Timeouts.Idle)
-	head := cmp.Or(c.Head, silence)
-	e := &engines{tls: newTerminator(a.front.plan, cfg.Default, a.server.staples), retired: make(chan struct{}),
-		own:      &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log},
-		standard: nethttp.NewServer(a.life, chain, head, silence, idle, cfg.Budget.HTTP2Window(), cfg.Log)}
+	head, window := cmp.Or(c.Head, silence), cfg.Budget.HTTP2Window()
+	e := &engines{tls: newTerminator(a.front.plan, cfg.Default, a.server.staples), retired: make(chan struct{})}
 	if c.NoHTTP2 {
 		e.tls.config.NextProtos = []string{"http/1.1"}
 	}
 	a.engines[c] = e
 	e.opening.Add(1)
-	a.atEnd(e, func(linger time.Duration, _ func()) { e.own.Shutdown(a.life, linger, lastOpening) })
-	a.atEnd(e, func(linger time.Duration, awaitAdded func()) { e.standard.Shutdown(a.life, linger, awaitAdded) })
+	if cfg.Engine == route.EngineStandard {
+		e.standard, e.tls.bare = nethttp.NewServer(a.life, chain, head, silence, idle, window, cfg.Log), true
+		a.atEnd(e, func(linger time.Duration, awaitAdded func()) { e.standard.Shutdown(a.life, linger, awaitAdded) })
+		return e
+	}
+	e.http1 = &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log}
+	e.http2 = &http2.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Window: window, Log: cfg.Log}
+	a.atEnd(e, func(linger time.Duration, _ func()) { e.http1.Shutdown(a.life, linger, lastOpening) })
+	a.atEnd(e, func(linger time.Duration, _ func()) { e.http2.Shutdown(a.life, linger, lastOpening) })
 	return e
 }
 

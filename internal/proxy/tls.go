@@ -23,6 +23,7 @@ type terminator struct {
 	plan    func() *route.Plan
 	config  *tls.Config
 	staples *stapler
+	bare    bool // HTTP/2 needs the *tls.Conn as it is, for net/http
 
 	listeners listenerConfigs
 }
@@ -66,8 +67,8 @@ func (t *terminator) handshake(c *opened) error {
 	hello.describe(c.about, &state)
 	c.about.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
 	c.http2, c.passthrough, c.terminated = state.NegotiatedProtocol == "h2", hello.rule, true
-	if c.Conn = batch.Collect(secure); c.http2 {
-		c.Conn = secure // net/http wants it as it is
+	if c.Conn = batch.Collect(secure); c.http2 && t.bare {
+		c.Conn = secure
 		batch.WriteBehind()
 	}
 	return err

@@ -12,9 +12,6 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// maxFields is the largest number of fields in a request, as in nginx.
-const maxFields = 1000
-
 var (
 	errVersion     = errors.New("the version of HTTP is not supported")
 	errExpectation = errors.New("the expectation is unknown")
@@ -151,7 +148,7 @@ func (x *exchange) readFields() error {
 		switch {
 		case !ok:
 			return errMalformed
-		case len(r.Header) == maxFields:
+		case len(r.Header) == message.MaxFields:
 			return errTooLarge
 		case f.Is("Host"):
 			// A filter checks the host that counts, but never sees this one beside an absolute target.

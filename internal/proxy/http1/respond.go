@@ -46,7 +46,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	hasBody := message.HasBody(x.request.Method, r.Status)
 	endless := hasBody && r.Body.Length == message.Unknown
 	chunked := endless && x.request.Protocol == http11
-	x.last = x.last || r.Last || x.conn.server.draining.Load() || endless && !chunked || withheld || !x.findsNext()
+	x.last = x.last || r.Last || x.conn.server.Draining() || endless && !chunked || withheld || !x.findsNext()
 
 	out := x.out[:0]
 	if hasBody && (endless || r.Body.Length > smallBlockSize/2) {

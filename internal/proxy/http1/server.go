@@ -24,11 +24,7 @@ type Server struct {
 	Idle    time.Duration // between requests
 	Log     *slog.Logger
 
-	draining atomic.Bool // each response is the last one of its connection
-	closing  atomic.Bool // idle connections are closed
-
-	mu    sync.Mutex
-	conns map[*conn]bool
+	wire.Roster
 }
 
 // conn is the connection of a client.
@@ -109,7 +105,7 @@ var exchanges = sync.Pool{New: func() any { return &exchange{in: bufio.NewReader
 func (s *Server) Serve(ctx context.Context, socket net.Conn, about *message.Conn, ended func()) {
 	c := &conn{Conn: socket, server: s, about: about, life: ctx, ended: ended}
 	c.watch.init(ctx, c)
-	s.track(c, true)
+	s.Add(c)
 	c.serve(cmp.Or(s.Head, s.Silence))
 }
 
@@ -127,7 +123,7 @@ func (c *conn) serve(limit time.Duration) {
 		}
 		c.watch.cancel()
 		c.Close()
-		c.server.track(c, false)
+		c.server.Remove(c)
 		c.ended()
 	}()
 	open = c.await(limit) && c.serveBurst()
@@ -169,7 +165,7 @@ func (c *conn) wake() bool { return c.state.Swap(active) != closed }
 // rest marks the connection as idle, and reports whether it may wait for another request.
 func (c *conn) rest() bool {
 	c.state.Store(idle)
-	return !c.server.closing.Load()
+	return !c.server.Closing()
 }
 
 // awaitNext waits until another request begins. The empty line that some clients send after a body begins none.
@@ -230,38 +226,13 @@ func (x *exchange) discardBody() bool {
 	return err == nil
 }
 
-func (s *Server) track(c *conn, open bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !open {
-		delete(s.conns, c)
-		return
+// Dismiss is for wire.Member. An active connection ends by itself, after its response.
+func (c *conn) Dismiss(unused bool) {
+	waiting := int32(idle)
+	if unused {
+		waiting = fresh
 	}
-	if s.conns == nil {
-		s.conns = map[*conn]bool{}
-	}
-	s.conns[c] = true
-}
-
-// Shutdown makes each further response the last one of its connection. After linger, or when ctx ends, it closes the
-// idle connections and returns. Requests under way go on, and a connection has the time first to begin its first one.
-func (s *Server) Shutdown(ctx context.Context, linger, first time.Duration) {
-	s.draining.Store(true)
-	time.AfterFunc(first, func() { s.closeAll(fresh) })
-	select {
-	case <-ctx.Done():
-	case <-time.After(linger):
-	}
-	s.closing.Store(true)
-	s.closeAll(idle)
-}
-
-func (s *Server) closeAll(state int32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
-		if c.state.CompareAndSwap(state, closed) {
-			go c.Close() // that of TLS writes, and may have to wait
-		}
+	if c.state.CompareAndSwap(waiting, closed) {
+		go c.Close() // that of TLS writes, and may have to wait
 	}
 }

@@ -82,9 +82,11 @@ func (r *Response) AcceptSwitch(req *Request) bool {
 	return req.Upgrade != "" && strings.EqualFold(r.Upgrade, req.Upgrade)
 }
 
-// The limits of both engines.
+// The limits of the engines.
 const (
 	MaxRequestHead  = 36 << 10 // bytes of the request line and the header
+	MaxFields       = 1000     // of a request, as in nginx; net/http has no such limit
+	MaxStreams      = 128      // of a connection, as in nginx
 	MaxResponseHead = 1 << 20
 	MaxIdleConns    = 320       // to one backend, as in ingress-nginx
 	BackendWindow   = 256 << 10 // bytes of a response over HTTP/2 that can wait in the proxy
@@ -184,7 +186,7 @@ type Response struct {
 	Header Header // without the fields that are only for one connection
 	Body   Body
 	Last   bool // the client shall send no more requests over its connection
-	Flush  bool // Respond also waits for the last bytes of the body, which HTTP/2 would send afterwards
+	Flush  bool // Respond also waits for the last bytes of the body, which net/http would send afterwards
 	// Tunnel is the backend's connection after status 101, and Upgrade the protocol that it speaks now. Closing the Body
 	// closes it.
 	Tunnel  net.Conn

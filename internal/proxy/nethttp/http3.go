@@ -86,7 +86,7 @@ func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
 	window := h.Budget.HTTP3Window()
 	streamWindow, connWindow := uint64(window.Stream), uint64(window.Connection())
 	listener, err := transport.Listen(http3.ConfigureTLSConfig(h.TLS), &quic.Config{
-		MaxIncomingStreams: 128, MaxIncomingUniStreams: 16, RequireStreamCreditRelease: true,
+		MaxIncomingStreams: message.MaxStreams, MaxIncomingUniStreams: 16, RequireStreamCreditRelease: true,
 		InitialStreamReceiveWindow: streamWindow, InitialConnectionReceiveWindow: connWindow,
 		MaxStreamReceiveWindow: streamWindow, MaxConnectionReceiveWindow: connWindow,
 		MaxIdleTimeout: h.Silence, KeepAlivePeriod: 20 * time.Second}) // conntrack must not forget a slow request

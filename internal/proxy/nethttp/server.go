@@ -1,6 +1,6 @@
-// Package nethttp is the engine of Go's standard library, as server and as client. It speaks HTTP/2, and also HTTP/1.1
-// if the administrator prefers it to package http1. It writes the names of headers in their usual case. HTTP/3 is
-// spoken by quic-go, whose requests and responses are those of net/http too.
+// Package nethttp is the engine of Go's standard library, as server and as client. It speaks HTTP/2 to backends, and
+// takes the place of the packages http1 and http2 if the administrator prefers it. It writes the names of headers in
+// their usual case. HTTP/3 is spoken by quic-go, whose requests and responses are those of net/http too.
 package nethttp
 
 import (
@@ -64,7 +64,7 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    message.MaxRequestHead - 4<<10, // it allows 4 KB more
 		Protocols:         protocols,
-		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10, // those of nginx
+		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: message.MaxStreams, MaxReadFrameSize: 16 << 10, // as in nginx
 			MaxReceiveBufferPerStream: int(window.Stream), MaxReceiveBufferPerConnection: int(window.Connection())},
 		TLSConfig: &tls.Config{NextProtos: []string{"h2"}}, // enables HTTP/2
 		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),

@@ -1,0 +1,240 @@
+package http2
+
+import (
+	"bufio"
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	h2 "golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"minato/internal/proxy/message"
+	"minato/internal/proxy/wire"
+)
+
+// conn is the connection of a client.
+type conn struct {
+	server *Server
+	socket net.Conn
+	about  *message.Conn
+	in     io.LimitedReader // see maxBlock
+	framer *h2.Framer       // reads without the mutex, and writes to out with it, which never fails
+
+	mu        sync.Mutex
+	phase     phase
+	timer     *time.Timer // ends the phases serving and leaving
+	idleSince time.Time
+
+	streams   map[uint32]*stream // those that are not closed
+	lastID    uint32             // of a stream that the client has begun
+	lastTaken uint32             // the same, before the phase finishing
+	lastReset uint32             // the highest stream for which frames may cross a reset
+	working   int                // streams whose Handler has not returned, closed or not
+	unclaimed int                // see maxUnclaimed
+	relieved  sync.Cond          // these two have fallen
+
+	frames, resets allowance
+	inflow         inflow
+	outflow        outflow
+	out            output
+}
+
+// phase says how near a connection is to its end.
+type phase uint8
+
+const (
+	serving   phase = iota
+	leaving         // the client is told to begin no more streams, but those on their way are served
+	finishing       // new streams are ignored
+	finished        // nothing more is read
+)
+
+// roundTrip is how long a client has to react to GOAWAY.
+const roundTrip = time.Second
+
+var errFinished = errors.New("the connection has served its last request")
+
+func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
+	c := &conn{server: s, socket: socket, about: about, streams: map[uint32]*stream{}, idleSince: time.Now(),
+		inflow: inflow{left: s.Window.Connection()}, outflow: outflow{window: initialWindow, initial: initialWindow}}
+	c.relieved.L = &c.mu
+	c.out.init(socket, &c.mu, c.outflow.wake)
+	if c.in.R = socket; !about.TLS { // TLS has a buffer
+		c.in.R = bufio.NewReaderSize(socket, 2<<10)
+	}
+	c.framer = h2.NewFramer(&c.out, &c.in)
+	c.framer.ReadMetaHeaders, c.framer.MaxHeaderListSize = hpack.NewDecoder(headerTable, nil), message.MaxRequestHead
+	c.framer.SetMaxReadFrameSize(maxFrame)
+	c.framer.SetReuseFrames()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.timer = time.AfterFunc(s.Idle, c.expire)
+	_ = c.framer.WriteSettings(h2.Setting{ID: h2.SettingMaxConcurrentStreams, Val: message.MaxStreams},
+		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.Stream)},
+		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHead})
+	c.widen(0, c.inflow.left-initialWindow)
+	return c
+}
+
+// read takes the client's frames, and returns why there are no more; nil after a panic.
+func (c *conn) read() error {
+	defer c.server.logPanic()
+	err := c.readPreface()
+	for first := true; err == nil; first = false {
+		err = c.readFrame(first)
+	}
+	return err
+}
+
+func (c *conn) readPreface() error {
+	if s := c.about.Session; s != nil &&
+		(s.Version < tls.VersionTLS12 || strings.Contains(tls.CipherSuiteName(s.Suite), "_CBC_")) { // section 9.2
+		return h2.ConnectionError(h2.ErrCodeInadequateSecurity)
+	}
+	c.setDeadline(time.Now().Add(c.server.Head))
+	preface := make([]byte, len(h2.ClientPreface))
+	if _, err := io.ReadFull(c.in.R, preface); err != nil || string(preface) != h2.ClientPreface {
+		return cmp.Or[error](err, errProtocol)
+	}
+	return nil
+}
+
+func (c *conn) readFrame(first bool) error {
+	c.in.N = maxBlock
+	head, err := c.framer.ReadFrameHeader()
+	switch {
+	case err != nil:
+		return err
+	case first && (head.Type != h2.FrameSettings || head.Flags.Has(h2.FlagSettingsAck)):
+		return errProtocol
+	case head.Type == h2.FrameHeaders:
+		c.setDeadline(time.Now().Add(c.server.Head))
+	}
+	frame, err := c.framer.ReadFrameForHeader(head)
+	if c.in.N == 0 {
+		return errFlood
+	}
+	if first || head.Type == h2.FrameHeaders {
+		c.setDeadline(time.Time{})
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.phase == finished {
+		return errFinished
+	}
+	if err := c.receive(head, frame, err); err != nil {
+		return err
+	}
+	for c.unclaimed > maxUnclaimed {
+		c.relieved.Wait()
+	}
+	return c.out.limitAnswers()
+}
+
+// setDeadline bounds the reads, but never undoes finishIfIdle.
+func (c *conn) setDeadline(t time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.phase != finished {
+		_ = c.socket.SetReadDeadline(t) // an error shows in the read
+	}
+}
+
+// Dismiss is for wire.Member.
+func (c *conn) Dismiss(unused bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if unused || c.lastID != 0 {
+		c.leave()
+	}
+}
+
+// leavePing follows the first GOAWAY. After its answer, no more streams are on their way (section 6.8).
+const leavePing = "farewell"
+
+// leave ends the connection in two steps, because not every client repeats a request that GOAWAY has excluded.
+func (c *conn) leave() {
+	if c.phase == serving {
+		c.phase = leaving
+		_ = c.framer.WriteGoAway(maxStreamID, h2.ErrCodeNo, nil)
+		_ = c.framer.WritePing(false, [8]byte([]byte(leavePing)))
+		c.timer.Reset(roundTrip)
+	}
+}
+
+// finish takes no more streams, and ends the connection after those that it has.
+func (c *conn) finish() {
+	if c.phase < finishing {
+		c.phase = finishing
+		_ = c.framer.WriteGoAway(c.lastTaken, h2.ErrCodeNo, nil)
+		c.finishIfIdle()
+	}
+}
+
+func (c *conn) finishIfIdle() {
+	if c.phase == finishing && c.working == 0 {
+		c.phase = finished
+		_ = c.socket.SetReadDeadline(wire.Past()) // an error ends the read too
+	}
+}
+
+// expire is called by the timer, which requests do not touch.
+func (c *conn) expire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch left := c.server.Idle - time.Since(c.idleSince); {
+	case c.phase != serving:
+		c.finish()
+	case c.working > 0:
+		c.timer.Reset(c.server.Idle)
+	case left > 0:
+		c.timer.Reset(left)
+	default:
+		c.leave()
+	}
+}
+
+// close ends the connection after the last read, and waits for its requests.
+func (c *conn) close(cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.timer.Stop(); c.phase != finished {
+		c.phase = finished
+		defer time.AfterFunc(roundTrip, func() { c.socket.Close() }).Stop()
+		c.abort(cause)
+	}
+	err := c.out.flush(c.out.queued, false)
+	c.mu.Unlock()
+	if err == nil {
+		wire.Linger(c.socket)
+	}
+	c.socket.Close()
+	c.mu.Lock()
+	for c.working > 0 {
+		c.relieved.Wait()
+	}
+}
+
+// abort cancels all requests, and tells the client if it has broken a rule.
+func (c *conn) abort(cause error) {
+	for _, s := range c.streams {
+		s.abort(io.ErrUnexpectedEOF)
+	}
+	code, broken := errors.AsType[h2.ConnectionError](cause)
+	if errors.Is(cause, h2.ErrFrameTooLarge) || cause == io.ErrUnexpectedEOF { // the Framer's error for a short frame
+		code, broken = h2.ConnectionError(h2.ErrCodeFrameSize), true
+	}
+	if broken {
+		_ = c.framer.WriteGoAway(c.lastTaken, h2.ErrCode(code), nil)
+		c.server.Log.Debug("ingress: connection closed", "client", c.about.Peer,
+			"error", errors.Join(cause, c.framer.ErrorDetail()))
+	}
+}

@@ -1,0 +1,67 @@
+package http2
+
+import (
+	"time"
+
+	"minato/internal/proxy/message"
+)
+
+// The values of RFC 9113 that hold until SETTINGS change them.
+const (
+	frameHead     = 9
+	maxFrame      = 16 << 10
+	initialWindow = 1<<16 - 1
+	maxWindow     = 1<<31 - 1
+	maxStreamID   = 1<<31 - 1
+	headerTable   = 4 << 10
+)
+
+// The limits of one connection.
+const (
+	// maxBlock bounds a header block on the wire. The Framer bounds only its content, which a frame need not have.
+	maxBlock = 4 * message.MaxRequestHead
+
+	// maxAnswers is how many control frames may wait for a client before no more of its frames are read.
+	maxAnswers = 512
+
+	// maxUnclaimed bounds the memory of the streams whose Handler has not begun, and which no budget counts yet. A
+	// stream needs streamMemory beside its header and its body.
+	maxUnclaimed = 64 << 10
+	streamMemory = 4 << 10
+
+	// tinyWindow is the size below which a window only serves to make many frames of few bytes.
+	tinyWindow = 16
+)
+
+// An allowance begins with burst, and time refills it to that level.
+const (
+	burst      = 1000
+	refillTime = 10 * time.Millisecond // for one
+)
+
+// What useful work adds to the allowance of frames. Clients answer DATA with WINDOW_UPDATE for the stream and the
+// connection, some after each small read, and gRPC measures the path with PING.
+const (
+	earnedByRequest = 8
+	earnedByFrame   = 4
+	bytesPerEarned  = 256
+)
+
+// allowance limits something that is normal beside useful work, and a flood without it. The zero value is full.
+type allowance struct {
+	spent    int64 // negative: saved from work, since a client may react to a whole window at once
+	refilled time.Time
+}
+
+func (a *allowance) earn(n int) { a.spent -= int64(n) }
+
+// spend returns by how much the allowance is overdrawn.
+func (a *allowance) spend(n int) (overdrawn int64) {
+	if a.spent <= 0 {
+		a.refilled = time.Now()
+	} else if refill := time.Since(a.refilled) / refillTime; refill > 0 {
+		a.spent, a.refilled = max(a.spent-int64(refill), 0), a.refilled.Add(refill*refillTime)
+	}
+	a.spent += int64(n)
+	return max(a.spent-burst, 0)
+}

@@ -1,0 +1,239 @@
+package http2
+
+import (
+	"errors"
+	"io"
+	"net/http"
+
+	h2 "golang.org/x/net/http2"
+
+	"minato/internal/proxy/message"
+)
+
+// These errors end a connection.
+const (
+	errProtocol    = h2.ConnectionError(h2.ErrCodeProtocol)
+	errFlowControl = h2.ConnectionError(h2.ErrCodeFlowControl)
+	errFlood       = h2.ConnectionError(h2.ErrCodeEnhanceYourCalm)
+)
+
+// receive acts on the result of the Framer. As all functions in this file, it needs the mutex, and returns only errors
+// that end the connection.
+func (c *conn) receive(head h2.FrameHeader, frame h2.Frame, err error) error {
+	if broken, ok := errors.AsType[h2.StreamError](err); ok {
+		return c.receiveBroken(head, broken)
+	} else if err != nil {
+		return err
+	}
+	switch f := frame.(type) {
+	case *h2.MetaHeadersFrame:
+		return c.receiveHeaders(f)
+	case *h2.DataFrame:
+		return c.receiveData(f)
+	case *h2.RSTStreamFrame:
+		return c.receiveReset(f)
+	case *h2.SettingsFrame:
+		return c.receiveSettings(f)
+	case *h2.WindowUpdateFrame:
+		err = c.receiveWindowUpdate(f)
+	case *h2.PingFrame:
+		if !f.IsAck() {
+			_ = c.framer.WritePing(true, f.Data)
+		} else if c.phase == leaving && string(f.Data[:]) == leavePing {
+			c.finish()
+		}
+	case *h2.PriorityFrame: // has no effect: streams take turns
+		if f.StreamDep == f.StreamID {
+			err = c.refuse(f.StreamID, h2.ErrCodeProtocol, errDependency)
+		}
+	case *h2.GoAwayFrame:
+		c.leave()
+	case *h2.PushPromiseFrame:
+		err = errProtocol
+	}
+	if err != nil {
+		return err
+	}
+	return c.spend(&c.frames, 1)
+}
+
+// spend first only asks a client to use a new connection, so that one that is merely unusual loses no request.
+func (c *conn) spend(from *allowance, n int) error {
+	switch overdrawn := from.spend(n); {
+	case overdrawn > burst:
+		return errFlood
+	case overdrawn > 0:
+		c.finish()
+	}
+	return nil
+}
+
+// unused reports whether a stream has never been opened, which RFC 9113 calls idle.
+func (c *conn) unused(id uint32) bool { return id > c.lastID || id%2 == 0 }
+
+// refuse resets a stream on which the client has broken a rule. cause may be nil.
+func (c *conn) refuse(id uint32, code h2.ErrCode, cause error) error {
+	switch s := c.streams[id]; {
+	case c.unused(id):
+		return errProtocol
+	case s != nil:
+		s.reset(code, message.ErrFraming)
+	case id > c.lastReset && id <= c.lastTaken:
+		c.sendReset(id, code)
+	}
+	c.server.Log.Debug("ingress: stream refused", "client", c.about.Peer, "code", code, "error", cause)
+	return c.spend(&c.resets, 1)
+}
+
+func (c *conn) sendReset(id uint32, code h2.ErrCode) {
+	c.lastReset = max(c.lastReset, id)
+	_ = c.framer.WriteRSTStream(id, code)
+}
+
+// receiveBroken handles a frame that the Framer holds against its stream only.
+func (c *conn) receiveBroken(head h2.FrameHeader, broken h2.StreamError) error {
+	if head.Type == h2.FrameHeaders {
+		if broken.Cause == nil { // the block was not decoded, so later ones would be read with the wrong table
+			return errProtocol
+		}
+		c.begin(head.StreamID)
+	}
+	return c.refuse(head.StreamID, broken.Code, broken.Cause)
+}
+
+// begin reports whether a header block opens a stream, and records that.
+func (c *conn) begin(id uint32) bool {
+	if id <= c.lastID || id%2 == 0 {
+		return false
+	}
+	if c.lastID = id; c.phase < finishing {
+		c.lastTaken = id
+	}
+	return true
+}
+
+func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
+	id := f.StreamID
+	switch {
+	case !c.begin(id):
+		return c.receiveTrailer(f)
+	case id > c.lastTaken:
+		return c.spend(&c.resets, 1)
+	case len(c.streams) == message.MaxStreams:
+		return c.refuse(id, h2.ErrCodeRefusedStream, nil)
+	case f.Truncated || len(f.RegularFields()) > message.MaxFields:
+		c.out.head(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, true)
+		if c.out.flushSoon(); !f.StreamEnded() {
+			c.sendReset(id, h2.ErrCodeNo)
+		}
+		return c.spend(&c.resets, 1)
+	}
+	s := &stream{conn: c, id: id}
+	if err := readRequest(&s.request, f); err != nil {
+		return c.refuse(id, h2.ErrCodeProtocol, err)
+	}
+	if c.frames.earn(earnedByRequest); c.server.conns.Draining() {
+		c.leave()
+	}
+	s.start(f.StreamEnded())
+	return nil
+}
+
+// receiveTrailer drops the fields, as nginx does.
+func (c *conn) receiveTrailer(f *h2.MetaHeadersFrame) error {
+	s := c.streams[f.StreamID]
+	switch err := checkTrailer(f); {
+	case s == nil && len(f.PseudoFields()) > 0: // a new request must have a new number
+		return errProtocol
+	case s == nil || s.upload.complete():
+		return c.refuse(f.StreamID, h2.ErrCodeStreamClosed, nil)
+	case err != nil:
+		return c.refuse(s.id, h2.ErrCodeProtocol, err)
+	case !s.upload.add(nil, true):
+		return c.refuse(s.id, h2.ErrCodeProtocol, errLength)
+	}
+	return nil
+}
+
+func (c *conn) receiveData(f *h2.DataFrame) error {
+	id, size, content := f.StreamID, int64(f.Length), f.Data()
+	if c.unused(id) {
+		return errProtocol
+	}
+	if !c.inflow.take(size) {
+		return errFlowControl
+	}
+	var err error
+	switch s := c.streams[id]; {
+	case s == nil && (id <= c.lastReset || id > c.lastTaken): // the client may not know yet
+	case s == nil || s.upload.complete():
+		err = c.refuse(id, h2.ErrCodeStreamClosed, nil)
+	case !s.upload.inflow.take(size):
+		err = c.refuse(id, h2.ErrCodeFlowControl, nil)
+	case !s.upload.add(content, f.StreamEnded()):
+		err = c.refuse(id, h2.ErrCodeProtocol, errLength)
+	default:
+		c.frames.earn(min(len(content), 1))
+		s.upload.free(size - int64(len(content))) // the padding
+		size = 0
+	}
+	if c.free(size); err == nil && len(content) == 0 {
+		err = c.spend(&c.frames, 1)
+	}
+	return err
+}
+
+func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
+	if c.unused(f.StreamID) {
+		return errProtocol
+	}
+	s := c.streams[f.StreamID]
+	if s == nil {
+		return c.spend(&c.frames, 1)
+	}
+	s.abort(io.ErrUnexpectedEOF)
+	return c.spend(&c.resets, 1)
+}
+
+func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
+	switch s := c.streams[f.StreamID]; {
+	case f.StreamID == 0:
+		if c.outflow.window += int64(f.Increment); c.outflow.window > maxWindow {
+			return errFlowControl
+		}
+	case c.unused(f.StreamID):
+		return errProtocol
+	case s != nil:
+		if s.credit += int64(f.Increment); c.outflow.initial+s.credit > maxWindow {
+			return c.refuse(s.id, h2.ErrCodeFlowControl, nil)
+		}
+	}
+	c.outflow.wake()
+	return nil
+}
+
+func (c *conn) receiveSettings(f *h2.SettingsFrame) error {
+	if err := c.spend(&c.frames, 1+f.NumSettings()); err != nil || f.IsAck() {
+		return err
+	}
+	if err := f.ForeachSetting(c.applySetting); err != nil {
+		return err
+	}
+	c.outflow.wake()
+	return c.framer.WriteSettingsAck()
+}
+
+func (c *conn) applySetting(setting h2.Setting) error {
+	switch setting.ID {
+	case h2.SettingHeaderTableSize:
+		c.out.encoder.hpack.SetMaxDynamicTableSize(setting.Val) // it never grows beyond headerTable
+	case h2.SettingInitialWindowSize:
+		for _, s := range c.streams {
+			if int64(setting.Val)+s.credit > maxWindow {
+				return errFlowControl
+			}
+		}
+		c.outflow.initial = int64(setting.Val)
+	}
+	return setting.Valid()
+}

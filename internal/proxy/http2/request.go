@@ -1,0 +1,127 @@
+package http2
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"net/textproto"
+	"strings"
+
+	h2 "golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"minato/internal/proxy/message"
+)
+
+// Why a request is malformed (section 8). The Framer has checked the characters, and the order of the fields.
+var (
+	errTarget     = errors.New("the method, the scheme or the path is missing or malformed")
+	errHost       = errors.New("the header Host differs from the authority, or appears twice")
+	errConnection = errors.New("a header is for a connection of HTTP/1.1")
+	errSpace      = errors.New("a value begins or ends with white space")
+	errLength     = errors.New("the header Content-Length is malformed, appears twice, or differs from the content")
+	errTrailer    = errors.New("the trailer is too large, has a pseudo-header, or does not end the stream")
+	errDependency = errors.New("the stream depends on itself")
+)
+
+// ofConnection are the fields that HTTP/2 forbids (section 8.2.2).
+var ofConnection = message.NewNames("Connection", "Keep-Alive", "Proxy-Connection", "TE", "Transfer-Encoding",
+	"Upgrade")
+
+// readRequest fills all of a request but its Conn and its Stream.
+func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
+	r.Protocol, r.Body.Length = "HTTP/2.0", message.Unknown
+	err := cmp.Or(checkBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f.RegularFields()))
+	if f.StreamEnded() {
+		if r.Body.Length > 0 {
+			return errLength
+		}
+		r.Body.Length = 0
+	}
+	return err
+}
+
+func checkTrailer(f *h2.MetaHeadersFrame) error {
+	if !f.StreamEnded() || f.Truncated || len(f.PseudoFields()) > 0 {
+		return errTrailer
+	}
+	return checkBlock(f)
+}
+
+// checkBlock has the rules for both a header and a trailer.
+func checkBlock(f *h2.MetaHeadersFrame) error {
+	if f.Priority.StreamDep == f.StreamID {
+		return errDependency
+	}
+	for _, field := range f.Fields {
+		switch {
+		case len(textproto.TrimString(field.Value)) != len(field.Value):
+			return errSpace
+		case field.Name == "te" && message.Field{Name: field.Value}.Is("trailers"):
+		case ofConnection.Has(field.Name):
+			return errConnection
+		}
+	}
+	return nil
+}
+
+// readTarget leaves the characters of the method, the host and the query to a filter, which checks them for all engines.
+func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
+	scheme := ""
+	for _, f := range pseudo {
+		switch f.Name {
+		case ":method":
+			r.Method = f.Value
+		case ":scheme":
+			scheme = f.Value
+		case ":authority":
+			r.Host = f.Value
+		case ":path":
+			r.Target = f.Value
+		default:
+			return errTarget
+		}
+		if f.Value == "" {
+			return errTarget
+		}
+	}
+	r.SetTarget(r.Target)
+	valid := r.Method != "" && (scheme == "https" || scheme == "http") && !strings.ContainsAny(r.Path, " \t") &&
+		(strings.HasPrefix(r.Path, "/") || r.Target == "*" && r.Method == http.MethodOptions)
+	if r.Method == http.MethodConnect {
+		valid, r.Target = len(pseudo) == 2 && r.Host != "", r.Host
+	}
+	if !valid {
+		return errTarget
+	}
+	return nil
+}
+
+// readFields gives the names their usual case, because some backends know no other.
+func readFields(r *message.Request, fields []hpack.HeaderField) error {
+	r.Header = make(message.Header, 0, len(fields))
+	hosts, cookies := 0, 0
+	for _, f := range fields {
+		switch f.Name {
+		case "host":
+			r.Host = cmp.Or(r.Host, f.Value)
+			if hosts++; hosts > 1 || !(message.Field{Name: f.Value}).Is(r.Host) {
+				return errHost
+			}
+			continue
+		case "content-length":
+			length, ok := message.ParseNumber(f.Value, 10)
+			if !ok || r.Body.Length != message.Unknown {
+				return errLength
+			}
+			r.Body.Length = length
+		case "cookie":
+			cookies++
+		}
+		r.Header.Add(textproto.CanonicalMIMEHeaderKey(f.Name), f.Value)
+	}
+	if cookies > 1 { // section 8.2.3
+		r.Header.Set("Cookie", r.Header.JoinBy("Cookie", "; "))
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+// Package http2 is minato's own engine for the clients of HTTP/2 (RFC 9113). golang.org/x/net parses the frames and
+// compresses the headers. This package has the streams, flow control and the limits.
+//
+// One goroutine reads a connection. Each request has another one, which also writes the response to the socket,
+// together with the frames that other streams have ready. One mutex guards a connection and all its streams, and is
+// released for every wait.
+//
+// The files, in reading order:
+//
+//	conn.go     a connection, from its preface to GOAWAY
+//	receive.go  the effect of each frame; limits.go says how much a client may send
+//	request.go  makes a request of a header block, or refuses it
+//	stream.go   a request from its start to its end, in a goroutine from workers.go
+//	upload.go   the body of a request
+//	respond.go  sends the response, when flow.go allows it; encoder.go compresses its header
+//	output.go   writes the frames to the socket
+package http2
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"runtime/debug"
+	"time"
+
+	"minato/internal/proxy/message"
+	"minato/internal/proxy/wire"
+	"minato/internal/sys/connlimit"
+)
+
+// Server serves the connections of clients. Its fields must not change after the first call.
+type Server struct {
+	Handler message.Handler
+	Head    time.Duration // for the preface, and for each header block
+	Silence time.Duration // in which a stream must take the next block of its response
+	Idle    time.Duration // without a request
+	Window  connlimit.Window
+	Log     *slog.Logger
+
+	conns   wire.Roster
+	workers workers
+}
+
+// Serve takes over a connection, and returns at once. It calls ended when the connection is closed and no request is
+// left. Closing the socket cancels the requests.
+func (s *Server) Serve(socket net.Conn, about *message.Conn, ended func()) {
+	c := newConn(s, socket, about)
+	s.conns.Add(c)
+	go func() { // the caller's stack has grown in the handshake of TLS
+		defer ended()
+		defer s.conns.Remove(c)
+		c.close(c.read())
+	}()
+}
+
+// Shutdown tells each client to leave: with its next request, or else as wire.Roster.Shutdown says.
+func (s *Server) Shutdown(ctx context.Context, linger, first time.Duration) {
+	s.workers.stop()
+	s.conns.Shutdown(ctx, linger, first)
+}
+
+// logPanic must be deferred.
+func (s *Server) logPanic() {
+	if p := recover(); p != nil {
+		s.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
+	}
+}

@@ -1,0 +1,137 @@
+package http2
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+	"unsafe"
+
+	h2 "golang.org/x/net/http2"
+
+	"minato/internal/proxy/message"
+)
+
+// stream is one request, and its message.Responder. Its memory is never used for another one.
+type stream struct {
+	conn    *conn
+	id      uint32
+	request message.Request
+	upload  *upload // nil if the request has ended with its header
+	ctx     context.Context
+	cancel  context.CancelFunc
+
+	changed   sync.Cond // wakes the goroutines that read the upload and that send the response
+	err       error     // why it was reset
+	unclaimed int       // its part of conn.unclaimed; 0 once the Handler has begun
+	answered  bool      // the whole response is queued
+
+	credit      int64  // its window for DATA, less outflow.initial
+	needsWindow bool   // it is about to send content
+	queued      uint64 // the end of its last frame in the output
+}
+
+// start opens the stream, and lets a worker serve it. The caller has the mutex.
+func (s *stream) start(ended bool) {
+	c, r := s.conn, &s.request
+	r.Conn, s.changed.L = c.about, &c.mu
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	if !ended {
+		s.upload = newUpload(s)
+		r.Body.Stream = s.upload
+	}
+	s.hold(streamMemory + len(r.Method) + len(r.Host) + len(r.Target) + r.Header.Size() +
+		cap(r.Header)*int(unsafe.Sizeof(message.Field{})))
+	c.streams[s.id] = s
+	// Some of the others are closed, so they end without further frames. A queue would hold memory that no budget
+	// counts, and a refusal would hit browsers that leave one page for the next.
+	for c.working++; c.working > message.MaxStreams; {
+		c.relieved.Wait()
+	}
+	c.server.workers.start(s)
+}
+
+// hold counts memory until the Handler has begun; see maxUnclaimed.
+func (s *stream) hold(size int) {
+	s.unclaimed += size
+	s.conn.unclaimed += size
+}
+
+func (s *stream) serve() {
+	defer s.end()
+	defer s.conn.server.logPanic()
+	if s.begin() {
+		s.conn.server.Handler.Serve(s.ctx, &s.request, s)
+	}
+}
+
+// begin reports whether the client still wants a response.
+func (s *stream) begin() bool {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	s.hold(-s.unclaimed)
+	s.conn.relieved.Signal()
+	return s.err == nil
+}
+
+// end frees the stream's place after its Handler.
+func (s *stream) end() {
+	c := s.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	code := h2.ErrCodeInternal
+	if s.answered {
+		code = h2.ErrCodeNo // the rest of the upload is not needed (section 8.1)
+	}
+	s.reset(code, io.ErrClosedPipe)
+	c.relieved.Signal()
+	if c.working--; c.working == 0 {
+		c.idleSince = time.Now()
+		c.finishIfIdle()
+	}
+}
+
+// closed and the following functions need the mutex.
+func (s *stream) closed() bool { return s.err != nil || s.answered && s.upload.complete() }
+
+// update is called after each change of the stream's state.
+func (s *stream) update() {
+	if s.changed.Broadcast(); s.closed() {
+		delete(s.conn.streams, s.id)
+	}
+}
+
+// reset aborts the stream, and tells the client unless it is closed already.
+func (s *stream) reset(code h2.ErrCode, cause error) {
+	if !s.closed() {
+		s.conn.sendReset(s.id, code)
+	}
+	s.abort(cause)
+}
+
+// abort cancels the request, and makes its reads and writes fail.
+func (s *stream) abort(cause error) {
+	if s.err == nil {
+		s.err = cause
+		s.cancel()
+		s.upload.drop()
+		s.update()
+	}
+}
+
+// wait returns after a change, or at the deadline, which may be zero. It returns false if the deadline had passed.
+func (s *stream) wait(deadline time.Time) bool {
+	if !deadline.IsZero() {
+		left := time.Until(deadline)
+		if left <= 0 {
+			return false
+		}
+		defer time.AfterFunc(left, func() {
+			s.conn.mu.Lock()
+			defer s.conn.mu.Unlock()
+			s.changed.Broadcast()
+		}).Stop()
+	}
+	s.changed.Wait()
+	return true
+}

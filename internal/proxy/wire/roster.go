@@ -1,0 +1,67 @@
+package wire
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Roster has the connections of an engine, and ends them in steps that lose no request. The zero value is empty.
+type Roster struct {
+	draining, closing atomic.Bool
+
+	mu    sync.Mutex
+	conns map[Member]bool
+}
+
+// Member is a connection in a Roster.
+type Member interface {
+	// Dismiss ends the connection once its requests are answered, and does not wait for that. The call is meant for
+	// the connections that have had no request yet if unused is set, and for the others if not.
+	Dismiss(unused bool)
+}
+
+// Add enters a connection.
+func (r *Roster) Add(c Member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.conns == nil {
+		r.conns = map[Member]bool{}
+	}
+	r.conns[c] = true
+}
+
+// Remove forgets a connection.
+func (r *Roster) Remove(c Member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.conns, c)
+}
+
+// Draining reports whether each response should tell its client to open a new connection.
+func (r *Roster) Draining() bool { return r.draining.Load() }
+
+// Closing reports whether idle connections should be closed.
+func (r *Roster) Closing() bool { return r.closing.Load() }
+
+// Shutdown begins to drain. After linger, or when ctx ends, it dismisses the connections and returns. Requests under
+// way go on, and a connection has the time first to begin its first one.
+func (r *Roster) Shutdown(ctx context.Context, linger, first time.Duration) {
+	r.draining.Store(true)
+	time.AfterFunc(first, func() { r.dismiss(true) })
+	select {
+	case <-ctx.Done():
+	case <-time.After(linger):
+	}
+	r.closing.Store(true)
+	r.dismiss(false)
+}
+
+func (r *Roster) dismiss(unused bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for c := range r.conns {
+		c.Dismiss(unused)
+	}
+}
