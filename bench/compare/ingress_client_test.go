@@ -4,6 +4,7 @@ package compare
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -28,7 +29,7 @@ type discardedSessions struct{}
 func (discardedSessions) Get(string) (*tls.ClientSessionState, bool) { return nil, false }
 func (discardedSessions) Put(string, *tls.ClientSessionState)        {}
 
-// clientConn is a connection to a proxy for HTTP/1.1.
+// clientConn is a connection to a proxy.
 type clientConn struct {
 	net.Conn
 	tcp *net.TCPConn
@@ -49,9 +50,11 @@ func (s *site) open(p runningProxy, over protocol, from netip.Addr, host, page s
 	body := ""
 	err = c.SetDeadline(time.Now().Add(netnstest.Wait))
 	if err == nil && over.tls {
-		c.Conn, err = handshake(c.tcp, host)
+		c.Conn, err = handshake(c.tcp, host, over)
 	}
-	if err == nil {
+	if err == nil && over == http2TLS {
+		body, err = c.getOverHTTP2(host, page)
+	} else if err == nil {
 		body, err = c.get(host, page)
 	}
 	if err != nil {
@@ -69,9 +72,9 @@ func (s *site) fetch(p runningProxy, over protocol, host, page string) (string, 
 	return body, err
 }
 
-func handshake(c net.Conn, host string) (net.Conn, error) {
+func handshake(c net.Conn, host string, over protocol) (net.Conn, error) {
 	secure := tls.Client(c, &tls.Config{ServerName: host, InsecureSkipVerify: true, MinVersion: tls.VersionTLS13,
-		CurvePreferences: []tls.CurveID{keyExchange}, NextProtos: []string{http1TLS.alpn},
+		CurvePreferences: []tls.CurveID{keyExchange}, NextProtos: []string{over.alpn},
 		ClientSessionCache: discardedSessions{}})
 	if err := secure.Handshake(); err != nil {
 		return nil, err
@@ -92,7 +95,18 @@ func (c clientConn) get(host, page string) (string, error) {
 	if _, err := fmt.Fprintf(c, "GET /%s HTTP/1.1\r\nHost: %s\r\n\r\n", page, host); err != nil {
 		return "", err
 	}
-	response, err := http.ReadResponse(bufio.NewReader(c), nil)
+	return readPage(http.ReadResponse(bufio.NewReader(c), nil))
+}
+
+// getOverHTTP2 can be called once for a connection, and leaves it open.
+func (c clientConn) getOverHTTP2(host, page string) (string, error) {
+	defer c.SetDeadline(time.Time{}) // the client goes on reading
+	client := http.Client{Transport: &http.Transport{ForceAttemptHTTP2: true,
+		DialTLSContext: func(context.Context, string, string) (net.Conn, error) { return c.Conn, nil }}}
+	return readPage(client.Get("https://" + host + "/" + page))
+}
+
+func readPage(response *http.Response, err error) (string, error) {
 	if err != nil {
 		return "", err
 	}

@@ -34,7 +34,8 @@ import (
 var http3QUIC = protocol{"http3", "HTTP/3", true, http3.NextProtoH3}
 
 func http3Cases() []requestCase {
-	return []requestCase{{1, 32, smallPage, http3QUIC}, {1, 32, largePage, http3QUIC}}
+	return []requestCase{{routes: 1, clients: 32, bytes: smallPage, protocol: http3QUIC},
+		{routes: 1, clients: 32, bytes: largePage, protocol: http3QUIC}}
 }
 
 func compareHTTP3(t *testing.T, proxies []httpProxy, cases []requestCase) {

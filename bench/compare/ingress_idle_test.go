@@ -44,7 +44,7 @@ func idleCases(t *testing.T) (all []idleCase) {
 		if err != nil || n < 1 {
 			t.Fatalf("-idle-connections has %q, which is not a positive number", text)
 		}
-		all = append(all, idleCase{n, http1}, idleCase{n, http1TLS})
+		all = append(all, idleCase{n, http1}, idleCase{n, http1TLS}, idleCase{n, http2TLS})
 	}
 	return all
 }

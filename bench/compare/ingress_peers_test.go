@@ -94,7 +94,7 @@ func minatoProxy(t *testing.T, cert string) httpProxy {
 	}
 	return httpProxy{"minato", 10080, 10443, func(_ int, kubeconfig, dir string) []string {
 		write(dir, "ingress-default.pem", string(pem))
-		return minato("ingress", 0).args(kubeconfig, dir)
+		return append(minato("ingress", 0).args(kubeconfig, dir), "--http-engine", *httpEngine)
 	}}
 }
 
@@ -109,6 +109,7 @@ events { worker_connections 16384; }
 http {
 	access_log off;
 	keepalive_requests 1000000;
+	client_body_buffer_size 128k;
 	client_body_temp_path temp;
 	proxy_temp_path temp;
 	fastcgi_temp_path temp;
@@ -136,6 +137,7 @@ func nginx(t *testing.T, cert, version string) httpProxy {
 	upstream web { server %[2]s; keepalive 320; keepalive_requests 1000000; }
 	map $http_x_request_id $id { "" $request_id; default $http_x_request_id; }
 	proxy_http_version 1.1;
+	proxy_request_buffering off;
 	proxy_max_temp_file_size 0;
 	proxy_set_header Connection "";
 	proxy_set_header Host $host;

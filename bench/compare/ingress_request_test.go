@@ -23,11 +23,23 @@ import (
 type requestCase struct {
 	routes, clients, bytes int
 	protocol               protocol
+	streams                int  // on each connection; 0: one
+	upload                 bool // the bytes are those of the request, and the response is the small page
 }
 
 func (c requestCase) String() string {
-	return fmt.Sprintf("request,routes=%d,clients=%d,bytes=%d,protocol=%s",
-		c.routes, c.clients, c.bytes, c.protocol.name)
+	return fmt.Sprintf("request,routes=%d,clients=%d,bytes=%d,protocol=%s%s",
+		c.routes, c.clients, c.bytes, c.protocol.name, c.variant(","))
+}
+
+func (c requestCase) variant(separator string) string {
+	switch {
+	case c.upload:
+		return separator + "upload"
+	case c.streams > 0:
+		return fmt.Sprint(separator, "streams=", c.streams)
+	}
+	return ""
 }
 
 // requestCases are sorted by routes.
@@ -40,6 +52,12 @@ func requestCases() (all []requestCase) {
 		{routes: 5000, clients: 32, bytes: largePage},
 	} {
 		for _, c.protocol = range []protocol{http1, http1TLS, http2TLS} {
+			all = append(all, c)
+		}
+		if c.upload = c.bytes == largePage; !c.upload {
+			c.streams = 8
+		}
+		if c.clients == 32 {
 			all = append(all, c)
 		}
 	}
@@ -82,7 +100,7 @@ func (s *site) printRequests(t *testing.T, c requestCase,
 	}
 	for _, p := range s.proxies {
 		fmt.Printf("| %d | %d | %d | %s | %s | %.1f µs | %s | %s | %.1f ms | %s | %.0f | load %s |\n",
-			c.routes, c.clients, c.bytes, c.protocol.title, p.name,
+			c.routes, c.clients, c.bytes, c.protocol.title+c.variant(", "), p.name,
 			median(cpu[p.name]), cpu.ratio(p.name, "nginx"), cpu.ratio(p.name, "traefik"),
 			median(p99[p.name]), p99.ratio(p.name, "nginx"), median(memory[p.name]), load())
 	}
@@ -100,7 +118,7 @@ func (s *site) measureRequests(t *testing.T, p runningProxy, c requestCase) (tim
 	defer cancel()
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, "taskset", append([]string{"-c", "0", "h2load", "--log-file", log,
-		fmt.Sprintf("--duration=%dms", duration.Milliseconds())}, c.h2loadArgs(p.httpProxy, s.host)...)...)
+		fmt.Sprintf("--duration=%dms", duration.Milliseconds())}, s.h2loadArgs(p.httpProxy, c)...)...)
 	cmd.Stdout, cmd.Stderr = &out, &out
 	clock := p.cpuClock(t)
 	if err := netnstest.Start(s.client, cmd); err != nil {
@@ -125,16 +143,21 @@ func (s *site) measureRequests(t *testing.T, p runningProxy, c requestCase) (tim
 	return used, latencies
 }
 
-func (c requestCase) h2loadArgs(p httpProxy, host string) []string {
-	args := []string{"--clients", strconv.Itoa(c.clients), "--connect-to", p.address(c.protocol)}
+func (s *site) h2loadArgs(p httpProxy, c requestCase) []string {
+	args := []string{"--clients", strconv.Itoa(c.clients), "--connect-to", p.address(c.protocol),
+		"--max-concurrent-streams", strconv.Itoa(max(c.streams, 1))}
+	page := strconv.Itoa(c.bytes)
+	if c.upload {
+		args, page = append(args, "--data", filepath.Join(s.pages, page)), "upload"
+	}
 	if c.protocol != http2TLS {
 		args = append(args, "--h1")
 	}
 	if !c.protocol.tls {
-		return append(args, fmt.Sprintf("http://%s/%d", host, c.bytes))
+		return append(args, "http://"+s.host+"/"+page)
 	}
 	return append(args, "--tls13-ciphers", tls.CipherSuiteName(cipherSuite), "--groups", keyExchange.String(),
-		fmt.Sprintf("https://%s/%d", host, c.bytes))
+		"https://"+s.host+"/"+page)
 }
 
 // h2loadOutput is what h2load prints if no request has failed, and the proxy has agreed to the same as all others.

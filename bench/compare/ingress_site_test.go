@@ -28,6 +28,7 @@ var forwardedHeaders = []string{"X-Request-ID", "X-Real-IP", "X-Forwarded-For", 
 type site struct {
 	*world
 	host    string // that clients ask for
+	pages   string // their folder
 	proxies []runningProxy
 }
 
@@ -73,11 +74,12 @@ func newSiteWith(t *testing.T, proxies []httpProxy, routes int, change func(*fee
 }
 
 // startBackend serves the pages. /request describes the request: its number on the connection, and its headers.
-// /edit and all below it name the port of the backend, and repeat the header X-Edit.
+// /edit and all below it name the port of the backend, and repeat the header X-Edit. /upload reads the whole
+// body before it answers, which nginx does for a mirror.
 func (s *site) startBackend(t *testing.T) {
-	root := t.TempDir()
+	s.pages = t.TempDir()
 	for _, n := range []int{smallPage, largePage} {
-		write(root, strconv.Itoa(n), strings.Repeat("x", n))
+		write(s.pages, strconv.Itoa(n), strings.Repeat("x", n))
 	}
 	request := `number=$connection_requests\n`
 	for _, name := range forwardedHeaders {
@@ -94,8 +96,9 @@ func (s *site) startBackend(t *testing.T) {
 		root %s;
 		location = /request { return 200 "%s"; }
 		location /edit { return 200 "$server_port $http_x_edit"; }
+		location = /upload { mirror /edit; error_page 404 405 =200 /%d; log_not_found off; }
 	}
-`, connectionPort, serverPort, root, request))...)
+`, connectionPort, serverPort, s.pages, request, smallPage))...)
 	}}
 	(&world{node: s.server}).start(t, backend, feed.New())
 }

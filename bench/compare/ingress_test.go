@@ -15,6 +15,7 @@ import (
 var (
 	casePattern = flag.String("cases", "", "regular expression that selects cases of TestIngress or TestGateway by name, "+
 		"such as request,routes=1,clients=32,bytes=1024,protocol=http1-tls; default: all")
+	httpEngine        = flag.String("http-engine", "minato", "the engine of minato's proxy: minato or standard")
 	backendCongestion = flag.String("backend-congestion", "reno", "the backend's congestion control, such as bbr")
 	window            = flag.Duration("window", 4*time.Second,
 		"how long the requests to one proxy are measured in one round")

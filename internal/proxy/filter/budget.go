@@ -14,6 +14,7 @@ import (
 
 // With HTTP/2, net/http sends the end of a response after the exchange, and waits as long as the client likes. Waiting
 // for it here costs a frame. So only a random sample of the responses does, and each one pays for the others.
+// Package http2 always waits, and there the sample pays for the buffers of the connection.
 const (
 	sampled    = 32
 	tailMemory = 32 << 10
@@ -29,6 +30,9 @@ func claimRoom(x *exchange) bool {
 	if x.flush = x.in.Conn.HTTP2 && rand.IntN(sampled) == 0; x.flush {
 		more += sampled * tailMemory
 	}
+	if x.in.Conn.HTTP2 {
+		more += headMemory(x.in)
+	}
 	for i := 0; x.rule != nil && i < len(x.rule.Backends); i++ {
 		if x.rule.Backends[i].Pool.Upstream.Protocol.HTTP2() {
 			more += message.BackendWindow
@@ -42,6 +46,13 @@ func claimRoom(x *exchange) bool {
 		ok = x.inWindow
 	}
 	return !ok && x.overloaded()
+}
+
+// headMemory returns what a large head needs beyond a usual claim, with its copies for the backend. Compression lets
+// one packet carry many such heads.
+func headMemory(r *message.Request) int64 {
+	const usual, perField, copies = 8 << 10, 32, 8
+	return copies * int64(max(len(r.Target)+r.Header.Size()+perField*cap(r.Header)-usual, 0))
 }
 
 func (x *exchange) overQUIC() bool { return x.in.Protocol == "HTTP/3.0" }

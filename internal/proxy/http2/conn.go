@@ -37,7 +37,8 @@ type conn struct {
 	lastReset uint32             // the highest stream for which frames may cross a reset
 	working   int                // streams whose Handler has not returned, closed or not
 	unclaimed int                // see maxUnclaimed
-	relieved  sync.Cond          // these two have fallen
+	fullSince time.Time          // see awaitPlace
+	relieved  sync.Cond          // working or unclaimed has fallen
 
 	frames, resets allowance
 	inflow         inflow
@@ -55,8 +56,11 @@ const (
 	finished        // nothing more is read
 )
 
-// roundTrip is how long a client has to react to GOAWAY.
-const roundTrip = time.Second
+// A client has the time roundTrip to react, and busyRoundTrip if responses may be ahead in the socket.
+const (
+	roundTrip     = time.Second
+	busyRoundTrip = 10 * time.Second
+)
 
 var errFinished = errors.New("the connection has served its last request")
 
@@ -148,11 +152,14 @@ func (c *conn) setDeadline(t time.Time) {
 	}
 }
 
-// Dismiss is for wire.Member.
-func (c *conn) Dismiss(unused bool) {
+// Dismiss is for wire.Member. A client that has just connected may first begin its request. Others connect in advance,
+// and need not be waited for.
+func (c *conn) Dismiss(bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if unused || c.lastID != 0 {
+	if left := roundTrip - time.Since(c.idleSince); c.lastID == 0 && left > 0 {
+		time.AfterFunc(left, func() { c.Dismiss(true) })
+	} else {
 		c.leave()
 	}
 }
@@ -166,7 +173,9 @@ func (c *conn) leave() {
 		c.phase = leaving
 		_ = c.framer.WriteGoAway(maxStreamID, h2.ErrCodeNo, nil)
 		_ = c.framer.WritePing(false, [8]byte([]byte(leavePing)))
-		c.timer.Reset(roundTrip)
+		if c.timer.Reset(roundTrip); c.working > 0 || time.Since(c.idleSince) < busyRoundTrip {
+			c.timer.Reset(busyRoundTrip)
+		}
 	}
 }
 
@@ -208,7 +217,10 @@ func (c *conn) close(cause error) {
 	defer c.mu.Unlock()
 	if c.timer.Stop(); c.phase != finished {
 		c.phase = finished
-		defer time.AfterFunc(roundTrip, func() { c.socket.Close() }).Stop()
+		defer time.AfterFunc(roundTrip, func() {
+			_ = c.socket.SetWriteDeadline(wire.Past()) // or the alert of TLS waits for a blocked write
+			c.socket.Close()
+		}).Stop()
 		c.abort(cause)
 	}
 	err := c.out.flush(c.out.queued, false)

@@ -90,7 +90,7 @@ func (s *stream) awaitTurn(needsWindow bool, waited *stall) error {
 	}
 	for f.waiting = append(f.waiting, s); s.err == nil && f.next() != s; {
 		waited.streams = max(waited.streams, f.sending)
-		if !s.wait(waited.since.Add(time.Duration(waited.streams) * c.server.Silence)) {
+		if !wait(&s.changed, waited.since.Add(time.Duration(waited.streams)*c.server.Silence)) {
 			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded)
 		}
 	}

@@ -30,7 +30,10 @@ const (
 	streamMemory = 4 << 10
 
 	// tinyWindow is the size below which a window only serves to make many frames of few bytes.
-	tinyWindow = 16
+	tinyWindow = 64
+
+	// placeTimeout is how long a new stream waits for the work of closed ones, while no other frames are read.
+	placeTimeout = time.Second
 )
 
 // An allowance begins with burst, and time refills it to that level.
@@ -54,6 +57,9 @@ type allowance struct {
 }
 
 func (a *allowance) earn(n int) { a.spent -= int64(n) }
+
+// refund takes back one, and saves nothing.
+func (a *allowance) refund() { a.spent = max(a.spent-1, 0) }
 
 // spend returns by how much the allowance is overdrawn.
 func (a *allowance) spend(n int) (overdrawn int64) {

@@ -1,6 +1,7 @@
 package http2
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net/http"
@@ -63,7 +64,7 @@ func (c *conn) spend(from *allowance, n int) error {
 	case overdrawn > burst:
 		return errFlood
 	case overdrawn > 0:
-		c.finish()
+		c.leave()
 	}
 	return nil
 }
@@ -135,6 +136,9 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	if c.frames.earn(earnedByRequest); c.server.conns.Draining() {
 		c.leave()
 	}
+	if !c.awaitPlace() {
+		return c.refuse(id, h2.ErrCodeRefusedStream, nil)
+	}
 	s.start(f.StreamEnded())
 	return nil
 }
@@ -173,14 +177,14 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	case !s.upload.add(content, f.StreamEnded()):
 		err = c.refuse(id, h2.ErrCodeProtocol, errLength)
 	default:
-		c.frames.earn(min(len(content), 1))
-		s.upload.free(size - int64(len(content))) // the padding
-		size = 0
+		if s.upload.free(size - int64(len(content))); len(content) == 0 { // the padding
+			return c.spend(&c.frames, 1)
+		}
+		c.frames.earn(1)
+		return nil
 	}
-	if c.free(size); err == nil && len(content) == 0 {
-		err = c.spend(&c.frames, 1)
-	}
-	return err
+	c.free(size)
+	return cmp.Or(err, c.spend(&c.frames, 1))
 }
 
 func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {

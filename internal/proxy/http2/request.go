@@ -31,7 +31,7 @@ var ofConnection = message.NewNames("Connection", "Keep-Alive", "Proxy-Connectio
 // readRequest fills all of a request but its Conn and its Stream.
 func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
 	r.Protocol, r.Body.Length = "HTTP/2.0", message.Unknown
-	err := cmp.Or(checkBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f.RegularFields()))
+	err := cmp.Or(checkBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f))
 	if f.StreamEnded() {
 		if r.Body.Length > 0 {
 			return errLength
@@ -98,14 +98,15 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 }
 
 // readFields gives the names their usual case, because some backends know no other.
-func readFields(r *message.Request, fields []hpack.HeaderField) error {
+func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
+	fields := frame.RegularFields()
 	r.Header = make(message.Header, 0, len(fields))
 	hosts, cookies := 0, 0
 	for _, f := range fields {
 		switch f.Name {
 		case "host":
 			r.Host = cmp.Or(r.Host, f.Value)
-			if hosts++; hosts > 1 || !(message.Field{Name: f.Value}).Is(r.Host) {
+			if hosts++; hosts > 1 || !sameHost(f.Value, r.Host, frame.PseudoValue("scheme")) {
 				return errHost
 			}
 			continue
@@ -124,4 +125,13 @@ func readFields(r *message.Request, fields []hpack.HeaderField) error {
 		r.Header.Set("Cookie", r.Header.JoinBy("Cookie", "; "))
 	}
 	return nil
+}
+
+// sameHost ignores the case and the scheme's own port (section 8.3.1).
+func sameHost(a, b, scheme string) bool {
+	port := ":80"
+	if scheme == "https" {
+		port = ":443"
+	}
+	return message.Field{Name: strings.TrimSuffix(a, port)}.Is(strings.TrimSuffix(b, port))
 }

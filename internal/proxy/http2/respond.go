@@ -65,9 +65,11 @@ func (s *stream) dismiss(r *message.Response) (queued bool) {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.finish(); s.err != nil || r.Body.Stream != nil || len(r.Body.Bytes) > 0 {
+	if s.err != nil || r.Body.Stream != nil || len(r.Body.Bytes) > 0 {
+		c.leave()
 		return false
 	}
+	c.finish()
 	s.queueHead(r, true)
 	c.out.flushSoon()
 	return true
@@ -77,7 +79,7 @@ func (s *stream) dismiss(r *message.Response) (queued bool) {
 func (s *stream) delayReset() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
-	for end := time.Now().Add(wire.Patience); !s.closed() && s.wait(end); {
+	for end := time.Now().Add(wire.Patience); !s.closed() && wait(&s.changed, end); {
 	}
 }
 
@@ -159,7 +161,7 @@ func (s *stream) queue(p part) error {
 
 func (s *stream) queueHead(r *message.Response, end bool) {
 	if r.Status >= http.StatusOK {
-		if s.conn.resets.earn(1); s.upload != nil {
+		if s.conn.resets.refund(); s.upload != nil {
 			s.upload.expects = false
 		}
 	}

@@ -45,7 +45,9 @@ type Server struct {
 // left. Closing the socket cancels the requests.
 func (s *Server) Serve(socket net.Conn, about *message.Conn, ended func()) {
 	c := newConn(s, socket, about)
-	s.conns.Add(c)
+	if s.conns.Add(c); s.conns.Closing() {
+		c.Dismiss(true)
+	}
 	go func() { // the caller's stack has grown in the handshake of TLS
 		defer ended()
 		defer s.conns.Remove(c)

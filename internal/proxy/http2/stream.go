@@ -31,6 +31,23 @@ type stream struct {
 	queued      uint64 // the end of its last frame in the output
 }
 
+// awaitPlace counts a new stream as working, and reports whether there is room for it. Otherwise some of the others
+// are closed, and end soon without further frames. A queue would hold memory that no budget counts, and an immediate
+// refusal would hit browsers that leave one page for the next. The caller has the mutex.
+func (c *conn) awaitPlace() bool {
+	for c.working++; c.working > message.MaxStreams; {
+		if c.fullSince.IsZero() {
+			c.fullSince = time.Now()
+		}
+		if !wait(&c.relieved, c.fullSince.Add(placeTimeout)) {
+			c.working--
+			return false
+		}
+	}
+	c.fullSince = time.Time{}
+	return true
+}
+
 // start opens the stream, and lets a worker serve it. The caller has the mutex.
 func (s *stream) start(ended bool) {
 	c, r := s.conn, &s.request
@@ -43,11 +60,6 @@ func (s *stream) start(ended bool) {
 	s.hold(streamMemory + len(r.Method) + len(r.Host) + len(r.Target) + r.Header.Size() +
 		cap(r.Header)*int(unsafe.Sizeof(message.Field{})))
 	c.streams[s.id] = s
-	// Some of the others are closed, so they end without further frames. A queue would hold memory that no budget
-	// counts, and a refusal would hit browsers that leave one page for the next.
-	for c.working++; c.working > message.MaxStreams; {
-		c.relieved.Wait()
-	}
 	c.server.workers.start(s)
 }
 
@@ -82,6 +94,9 @@ func (s *stream) end() {
 	code := h2.ErrCodeInternal
 	if s.answered {
 		code = h2.ErrCodeNo // the rest of the upload is not needed (section 8.1)
+	}
+	if !s.closed() {
+		c.frames.earn(burst) // for the DATA that is on its way
 	}
 	s.reset(code, io.ErrClosedPipe)
 	c.relieved.Signal()
@@ -120,18 +135,18 @@ func (s *stream) abort(cause error) {
 }
 
 // wait returns after a change, or at the deadline, which may be zero. It returns false if the deadline had passed.
-func (s *stream) wait(deadline time.Time) bool {
+func wait(changed *sync.Cond, deadline time.Time) bool {
 	if !deadline.IsZero() {
 		left := time.Until(deadline)
 		if left <= 0 {
 			return false
 		}
 		defer time.AfterFunc(left, func() {
-			s.conn.mu.Lock()
-			defer s.conn.mu.Unlock()
-			s.changed.Broadcast()
+			changed.L.Lock()
+			defer changed.L.Unlock()
+			changed.Broadcast()
 		}).Stop()
 	}
-	s.changed.Wait()
+	changed.Wait()
 	return true
 }

@@ -85,7 +85,7 @@ func (u *upload) Read(p []byte) (n int, err error) {
 		c.out.flushSoon()
 	}
 	for !u.ready() {
-		if !s.wait(u.deadline) {
+		if !wait(&s.changed, u.deadline) {
 			return 0, os.ErrDeadlineExceeded
 		}
 	}

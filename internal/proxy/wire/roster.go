@@ -17,8 +17,8 @@ type Roster struct {
 
 // Member is a connection in a Roster.
 type Member interface {
-	// Dismiss ends the connection once its requests are answered, and does not wait for that. The call is meant for
-	// the connections that have had no request yet if unused is set, and for the others if not.
+	// Dismiss ends the connection once its requests are answered, and does not wait for that. It is called twice:
+	// unused says that the time for a first request is over.
 	Dismiss(unused bool)
 }
 

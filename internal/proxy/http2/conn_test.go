@@ -1,0 +1,47 @@
+package http2
+
+import (
+	"testing"
+	"time"
+)
+
+const leaveNow = "0 GOAWAY 2147483647 NO_ERROR"
+
+func TestShutdownServesTheRequestsThatCrossGOAWAY(t *testing.T) {
+	connected(t, func(c *client) {
+		c.post(1, "/")
+		c.server.Shutdown(c.t.Context(), 0, time.Hour)
+		time.Sleep(2 * roundTrip) // as behind a download
+		c.get(3, "/")
+		c.expect(leaveNow, "0 PING", served(3))
+		c.WritePing(true, [8]byte([]byte(leavePing)))
+		c.get(5, "/")
+		time.Sleep(time.Minute)
+		c.expect("0 GOAWAY 3 NO_ERROR")
+		c.WriteData(1, true, nil)
+		time.Sleep(time.Minute)
+		c.expect(served(1), "closed")
+	})
+}
+
+func TestShutdownGivesANewConnectionTimeForItsRequest(t *testing.T) {
+	connected(t, func(c *client) {
+		c.server.Shutdown(c.t.Context(), 0, time.Hour)
+		c.expect()
+		time.Sleep(roundTrip)
+		c.expect(leaveNow, "0 PING")
+	})
+}
+
+func TestOnlyRequestsKeepAConnection(t *testing.T) {
+	connected(t, func(c *client) {
+		c.post(1, "/")
+		time.Sleep(time.Hour)
+		c.WriteData(1, true, nil)
+		time.Sleep(idleTime - 1)
+		c.WritePing(false, [8]byte{})
+		c.expect(served(1), "0 PING")
+		time.Sleep(1 + roundTrip)
+		c.expect(leaveNow, "0 PING", "0 GOAWAY 1 NO_ERROR")
+	})
+}

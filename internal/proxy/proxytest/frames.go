@@ -1,0 +1,87 @@
+package proxytest
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+)
+
+// Frames is a client of HTTP/2 that sends single frames, also forbidden ones. One goroutine may write while another one
+// reads.
+type Frames struct {
+	*http2.Framer
+	encoder *hpack.Encoder
+	block   bytes.Buffer
+}
+
+// NewFrames sends the preface. An error shows in the next read.
+func NewFrames(w io.Writer, r io.Reader, settings ...http2.Setting) *Frames {
+	f := &Frames{Framer: http2.NewFramer(w, r)}
+	f.AllowIllegalWrites, f.ReadMetaHeaders, f.encoder = true, hpack.NewDecoder(4096, nil), hpack.NewEncoder(&f.block)
+	f.SetMaxReadFrameSize(16 << 10)
+	_, _ = io.WriteString(w, http2.ClientPreface)
+	_ = f.WriteSettings(settings...)
+	return f
+}
+
+// Fields returns the fields of a request for the host x.
+func Fields(method, path string, more ...string) []string {
+	return append([]string{":method=" + method, ":scheme=http", ":authority=x", ":path=" + path}, more...)
+}
+
+// Block compresses fields, each of which is written as name=value.
+func (f *Frames) Block(fields ...string) []byte {
+	f.block.Reset()
+	for _, field := range fields {
+		name, value, _ := strings.Cut(field, "=")
+		_ = f.encoder.WriteField(hpack.HeaderField{Name: name, Value: value}) // a Buffer takes everything
+	}
+	return bytes.Clone(f.block.Bytes())
+}
+
+// Headers sends a header block in as few frames as it needs.
+func (f *Frames) Headers(id uint32, end bool, fields ...string) error {
+	return f.Fragments(http2.HeadersFrameParam{StreamID: id, EndStream: end, BlockFragment: f.Block(fields...)}, 16<<10)
+}
+
+// Fragments sends a header block in parts of a size.
+func (f *Frames) Fragments(p http2.HeadersFrameParam, size int) error {
+	n := min(size, len(p.BlockFragment))
+	rest := p.BlockFragment[n:]
+	p.BlockFragment, p.EndHeaders = p.BlockFragment[:n], len(rest) == 0
+	err := f.WriteHeaders(p)
+	for ; len(rest) > 0 && err == nil; rest = rest[n:] {
+		n = min(size, len(rest))
+		err = f.WriteContinuation(p.StreamID, n == len(rest), rest[:n])
+	}
+	return err
+}
+
+// Describe returns the stream and the content of a frame, such as "1 DATA 5 END". It leaves out the header Date.
+func Describe(frame http2.Frame) string {
+	text := fmt.Sprint(frame.Header().StreamID, " ", frame.Header().Type)
+	switch f := frame.(type) {
+	case *http2.MetaHeadersFrame:
+		for _, field := range f.Fields {
+			if field.Name != "date" {
+				text += " " + field.Name + "=" + field.Value
+			}
+		}
+	case *http2.DataFrame:
+		text += fmt.Sprint(" ", len(f.Data()))
+	case *http2.WindowUpdateFrame:
+		text += fmt.Sprint(" ", f.Increment)
+	case *http2.RSTStreamFrame:
+		text += " " + f.ErrCode.String()
+	case *http2.GoAwayFrame:
+		text += fmt.Sprint(" ", f.LastStreamID, " ", f.ErrCode)
+	}
+	if f, ok := frame.(interface{ StreamEnded() bool }); ok && f.StreamEnded() {
+		text += " END"
+	}
+	return text
+}
