@@ -41,24 +41,25 @@ const (
 	uploadSize  = 100_000
 )
 
-// page sends 200 uploads, 20 at a time. It cancels as many requests, as when the user leaves a page.
+// page sends 200 uploads, 40 at a time. It cancels as many requests, as when the user leaves a page. GOAWAY falls between
+// the bursts: within one, Chromium loses requests with every server.
 const page = `<script>
 const body = "a".repeat(100000), one = async () => {
   const left = new AbortController(), dropped = fetch("/wait", {signal: left.signal, cache: "no-store"}).catch(() => {})
   if (await (await fetch("/echo", {method: "POST", body})).text() != body) throw "a wrong body"
   left.abort()
 }
-Promise.all([...Array(20)].map(async () => { for (let i = 0; i < 10; i++) await one() }))
+;(async () => { for (let i = 0; i < 5; i++) await Promise.all([...Array(40)].map(one)) })()
   .then(() => performance.getEntriesByType("navigation")[0].nextHopProtocol, String).then(text => fetch("/end?" + text))
 </script>`
 
-// rollout replaces the proxy of an Ingress pod after every 40 requests. A relay imitates the Service in front of it.
+// rollout replaces the proxy of an Ingress pod. A relay imitates the Service in front of it.
 type rollout struct {
-	t        *testing.T
-	ns       netns.NS
-	protocol model.UpstreamProtocol
-	requests atomic.Int32
-	end      chan string // of the page
+	t               *testing.T
+	ns              netns.NS
+	protocol        model.UpstreamProtocol
+	requests, conns atomic.Int32
+	end             chan string // of the page
 
 	mu      sync.Mutex
 	current Proxy
@@ -66,6 +67,7 @@ type rollout struct {
 }
 
 func startRollout(t *testing.T, protocol model.UpstreamProtocol) *rollout {
+	t.Parallel()
 	r := &rollout{t: t, ns: netnstest.Namespace(t, "http2"), protocol: protocol, end: make(chan string, 1)}
 	r.replace()
 	front := r.listen(frontAddr)
@@ -105,6 +107,7 @@ func (r *rollout) relay(client net.Conn) {
 		_, err = io.CopyN(client, pod, 1)
 	}
 	if r.mu.Unlock(); err == nil {
+		r.conns.Add(1)
 		wire.Join(r.t.Context(), client, pod, wait)
 	}
 }
@@ -121,12 +124,6 @@ func (r *rollout) replace() {
 	}
 }
 
-func (r *rollout) count() {
-	if r.requests.Add(1)%40 == 0 {
-		r.replace()
-	}
-}
-
 func (r *rollout) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	switch req.URL.Path {
 	case "/":
@@ -137,7 +134,10 @@ func (r *rollout) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		r.end <- req.URL.RawQuery
 	case "/echo":
 		content, _ := io.ReadAll(req.Body)
-		r.count()
+		if r.requests.Add(1)%40 == 0 {
+			r.replace()
+			time.Sleep(2 * time.Second) // so that the client gets GOAWAY during this request
+		}
 		w.Write(content)
 	}
 }
@@ -228,11 +228,18 @@ func TestGRPCLosesNothingInARollout(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, first := watch.Recv()
-	inParallel(t, 20, 20, func() error {
-		_, err := client.Check(t.Context(), nil)
-		r.count()
-		return err
-	})
+	for range 4 {
+		before, start := r.conns.Load(), time.Now()
+		r.replace()
+		inParallel(t, 20, 1, func() (err error) {
+			for err == nil && r.conns.Load() == before {
+				if _, err = client.Check(t.Context(), nil); time.Since(start) > wait {
+					return errors.New("the client stays at the old proxy")
+				}
+			}
+			return err
+		})
+	}
 	service.Shutdown()
 	if _, second := watch.Recv(); errors.Join(first, second) != nil {
 		t.Errorf("a stream through the first proxy: %v, %v", first, second)

@@ -30,6 +30,7 @@ type conn struct {
 	phase     phase
 	timer     *time.Timer // ends the phases serving and leaving
 	idleSince time.Time
+	dismissed bool
 
 	streams   map[uint32]*stream // those that are not closed
 	lastID    uint32             // of a stream that the client has begun
@@ -61,6 +62,9 @@ const (
 	roundTrip     = time.Second
 	busyRoundTrip = 10 * time.Second
 )
+
+// pause is how long a client has begun no request when it counts as quiet.
+const pause = 100 * time.Millisecond
 
 var errFinished = errors.New("the connection has served its last request")
 
@@ -152,16 +156,33 @@ func (c *conn) setDeadline(t time.Time) {
 	}
 }
 
-// Dismiss is for wire.Member. A client that has just connected may first begin its request. Others connect in advance,
-// and need not be waited for.
+// Dismiss is for wire.Member.
 func (c *conn) Dismiss(bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if left := roundTrip - time.Since(c.idleSince); c.lastID == 0 && left > 0 {
-		time.AfterFunc(left, func() { c.Dismiss(true) })
-	} else {
-		c.leave()
+	c.dismiss()
+}
+
+// dismiss leaves in a pause between requests, because Chromium fails a request that it prepares just when GOAWAY
+// arrives. A client that makes no pause, or no first request, gets the time roundTrip.
+func (c *conn) dismiss() {
+	if !c.dismissed {
+		c.dismissed = true
+		c.awaitPause(roundTrip)
 	}
+}
+
+func (c *conn) awaitPause(left time.Duration) {
+	before := c.lastID
+	time.AfterFunc(pause, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if left <= pause || c.lastID == before && before != 0 {
+			c.leave()
+		} else {
+			c.awaitPause(left - pause)
+		}
+	})
 }
 
 // leavePing follows the first GOAWAY. After its answer, no more streams are on their way (section 6.8).

@@ -1,6 +1,7 @@
 package http2
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -44,4 +45,22 @@ func TestOnlyRequestsKeepAConnection(t *testing.T) {
 		time.Sleep(1 + roundTrip)
 		c.expect(leaveNow, "0 PING", "0 GOAWAY 1 NO_ERROR")
 	})
+}
+
+func TestShutdownWaitsASecondForAPause(t *testing.T) {
+	for requests, want := range map[int]time.Duration{1: 2 * pause, 3: 4 * pause, 99: roundTrip} {
+		connected(t, func(c *client) {
+			start := time.Now()
+			c.server.Shutdown(c.t.Context(), 0, time.Hour)
+			for n := 0; n < 99 && !slices.Contains(c.received(), leaveNow); n++ {
+				if n < requests {
+					c.get(uint32(2*n+1), "/")
+				}
+				time.Sleep(pause)
+			}
+			if got := time.Since(start); got != want {
+				c.t.Errorf("with %d requests, GOAWAY comes after %s, want %s", requests, got, want)
+			}
+		})
+	}
 }

@@ -134,7 +134,7 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 		return c.refuse(id, h2.ErrCodeProtocol, err)
 	}
 	if c.frames.earn(earnedByRequest); c.server.conns.Draining() {
-		c.leave()
+		c.dismiss()
 	}
 	if !c.awaitPlace() {
 		return c.refuse(id, h2.ErrCodeRefusedStream, nil)

@@ -42,7 +42,7 @@ func (s *stream) Inform(status int, h message.Header) {
 // Respond is for message.Responder. It returns when the socket has the stream's last frame, even after a reset. So the
 // budget of the request also covers its frames.
 func (s *stream) Respond(r *message.Response) (sent int64, err error) {
-	if r.Last && s.dismiss(r) {
+	if r.Last && s.endConn(r) {
 		return 0, nil
 	}
 	switch {
@@ -59,9 +59,9 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// dismiss ends the connection after its streams, and reports whether it has also queued the response. A refusal for lack
+// endConn ends the connection after its streams, and reports whether it has also queued the response. A refusal for lack
 // of room has no body, and must not wait for the client, because no budget counts its stream.
-func (s *stream) dismiss(r *message.Response) (queued bool) {
+func (s *stream) endConn(r *message.Response) (queued bool) {
 	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -55,7 +55,7 @@ func (s *Server) Serve(socket net.Conn, about *message.Conn, ended func()) {
 	}()
 }
 
-// Shutdown tells each client to leave: with its next request, or else as wire.Roster.Shutdown says.
+// Shutdown tells each client to leave: after its next request, or else as wire.Roster.Shutdown says.
 func (s *Server) Shutdown(ctx context.Context, linger, first time.Duration) {
 	s.workers.stop()
 	s.conns.Shutdown(ctx, linger, first)
