@@ -175,7 +175,7 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 			cfg.Ingress.AccessLog, err = route.ParseLogFormat(s)
 			return err
 		})
-	fs.Func("http-engine", "`name` of the code that speaks HTTP/1.1 in the proxy: minato (default), or standard for Go's",
+	fs.Func("http-engine", "`name` of the code that speaks HTTP in the proxy: minato (default), or standard for Go's",
 		func(s string) (err error) {
 			cfg.Ingress.Engine, err = route.ParseEngine(s)
 			return err

@@ -180,7 +180,7 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"write a line for each request of the HTTP proxy to standard output: json or combined (default: only classes "+
 			"that were taken over log, as ingress-nginx does)")
 	fl.Var(client.OneValue(&f.cfg.Ingress.Engine, "", route.ParseEngine), "http-engine",
-		"code that speaks HTTP/1.1 in the proxy: minato, or standard for Go's net/http (default: minato)")
+		"code that speaks HTTP in the proxy: minato, or standard for Go's net/http (default: minato)")
 	fl.Var(client.ListValue(&f.cfg.Ingress.TrustedProxies, parsePrefix), "trusted-proxies",
 		"addresses of HTTP proxies whose X-Forwarded headers say who the client of a request is (default: none)")
 	fl.Var(client.ListValue(&f.cfg.Ingress.ProxyProtocol, parsePrefix), "proxy-protocol",

@@ -36,10 +36,10 @@ func ParseLogFormat(text string) (LogFormat, error) {
 	return "", fmt.Errorf("%q is no format of the access log; choose %s or %s", text, LogJSON, LogCombined)
 }
 
-// Engine names the code that speaks HTTP/1.1, with clients and with backends. The empty name is EngineMinato.
+// Engine names the code that speaks HTTP/1.1, and HTTP/2 with clients. The empty name is EngineMinato.
 type Engine string
 
-// The engines. EngineStandard is net/http, which speaks HTTP/2 in any case.
+// The engines. EngineStandard is net/http, which speaks HTTP/2 with backends in any case.
 const (
 	EngineMinato   Engine = "minato"
 	EngineStandard Engine = "standard"

@@ -19,7 +19,7 @@ const (
 
 // MakeRoomWhenBusy lets garbage pile up higher while the program allocates fast, until ctx ends. It returns at once.
 //
-// net/http allocates for each request over HTTP/2, and requests are slow while the collector runs. So the fewer
+// Each request over HTTP/2 allocates memory, and requests are slow while the collector runs. So the fewer
 // collections there are, the lower is the p99. It decides after each collection, and never wakes an idle program.
 func MakeRoomWhenBusy(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
