@@ -87,8 +87,8 @@ func (r *request) unusual() string {
 	return ""
 }
 
-// hasUndecodable reports whether the Framer refuses a header block. net/http then does not count the stream as opened,
-// and ends the connection at its next frame.
+// hasUndecodable reports whether the Framer refuses the fields of a header block. net/http then ends the connection at
+// the next frame of that stream.
 func (s *script) hasUndecodable() bool {
 	var all []byte
 	for _, step := range s.steps {
@@ -96,9 +96,8 @@ func (s *script) hasUndecodable() bool {
 	}
 	frames := proxytest.NewFrames(io.Discard, bytes.NewReader(all[len(h2.ClientPreface):]))
 	for {
-		if _, err := frames.ReadFrame(); err != nil {
-			_, ofStream := errors.AsType[h2.StreamError](err)
-			return ofStream
+		if frame, err := frames.ReadFrame(); err != nil {
+			return frames.ErrorDetail() != nil && errors.As(err, new(h2.StreamError)) || frame != nil
 		}
 	}
 }

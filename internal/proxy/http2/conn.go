@@ -12,7 +12,6 @@ import (
 	"time"
 
 	h2 "golang.org/x/net/http2"
-	"golang.org/x/net/http2/hpack"
 
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
@@ -20,11 +19,12 @@ import (
 
 // conn is the connection of a client.
 type conn struct {
-	server *Server
-	socket net.Conn
-	about  *message.Conn
-	in     io.LimitedReader // see maxBlock
-	framer *h2.Framer       // reads without the mutex, and writes to out with it, which never fails
+	server  *Server
+	socket  net.Conn
+	about   *message.Conn
+	in      io.Reader
+	decoder decoder
+	framer  *h2.Framer // reads without the mutex, and writes to out with it, which never fails
 
 	mu        sync.Mutex
 	phase     phase
@@ -72,12 +72,12 @@ func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
 	c := &conn{server: s, socket: socket, about: about, streams: map[uint32]*stream{}, idleSince: time.Now(),
 		inflow: inflow{left: s.Window.Connection()}, outflow: outflow{window: initialWindow, initial: initialWindow}}
 	c.relieved.L = &c.mu
+	c.decoder.init()
 	c.out.init(socket, &c.mu, c.outflow.wake)
-	if c.in.R = socket; !about.TLS { // TLS has a buffer
-		c.in.R = bufio.NewReaderSize(socket, 2<<10)
+	if c.in = socket; !about.TLS { // TLS has a buffer
+		c.in = bufio.NewReaderSize(socket, 2<<10)
 	}
-	c.framer = h2.NewFramer(&c.out, &c.in)
-	c.framer.ReadMetaHeaders, c.framer.MaxHeaderListSize = hpack.NewDecoder(headerTable, nil), message.MaxRequestHead
+	c.framer = h2.NewFramer(&c.out, c.in)
 	c.framer.SetMaxReadFrameSize(maxFrame)
 	c.framer.SetReuseFrames()
 
@@ -108,14 +108,13 @@ func (c *conn) readPreface() error {
 	}
 	c.setDeadline(time.Now().Add(c.server.Head))
 	preface := make([]byte, len(h2.ClientPreface))
-	if _, err := io.ReadFull(c.in.R, preface); err != nil || string(preface) != h2.ClientPreface {
+	if _, err := io.ReadFull(c.in, preface); err != nil || string(preface) != h2.ClientPreface {
 		return cmp.Or[error](err, errProtocol)
 	}
 	return nil
 }
 
 func (c *conn) readFrame(first bool) error {
-	c.in.N = maxBlock
 	head, err := c.framer.ReadFrameHeader()
 	switch {
 	case err != nil:
@@ -126,8 +125,9 @@ func (c *conn) readFrame(first bool) error {
 		c.setDeadline(time.Now().Add(c.server.Head))
 	}
 	frame, err := c.framer.ReadFrameForHeader(head)
-	if c.in.N == 0 {
-		return errFlood
+	if begin, ok := frame.(*h2.HeadersFrame); ok {
+		defer c.decoder.reset()
+		frame, err = c.decoder.read(begin, c.framer)
 	}
 	if first || head.Type == h2.FrameHeaders {
 		c.setDeadline(time.Time{})

@@ -85,7 +85,7 @@ func (s *stream) awaitTurn(needsWindow bool, waited *stall) error {
 	if err := c.out.flush(s.queued, false); err != nil { // the client may need these frames to go on
 		return err
 	}
-	if waited.since.IsZero() {
+	if s.waited = true; waited.since.IsZero() {
 		waited.since = time.Now()
 	}
 	for f.waiting = append(f.waiting, s); s.err == nil && f.next() != s; {

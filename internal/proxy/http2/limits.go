@@ -18,8 +18,9 @@ const (
 
 // The limits of one connection.
 const (
-	// maxBlock bounds a header block on the wire. The Framer bounds only its content, which a frame need not have.
-	maxBlock = 4 * message.MaxRequestHead
+	// A header block has at most maxBlock bytes in maxFragments frames.
+	maxBlock     = 2 * message.MaxRequestHead
+	maxFragments = 128
 
 	// maxAnswers is how many control frames may wait for a client before no more of its frames are read.
 	maxAnswers = 512

@@ -1,6 +1,7 @@
 package http2
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 	"testing"
@@ -66,13 +67,13 @@ func TestWorkAndTimePayForFrames(t *testing.T) {
 }
 
 func TestAHeaderBlockMustEnd(t *testing.T) {
-	for fragment, want := range map[string]string{"": "ENHANCE_YOUR_CALM", "\x90": "PROTOCOL_ERROR"} {
+	for size, frames := range map[int]int{0: 128, 1: 128, maxFrame: 5} {
 		connected(t, func(c *client) {
 			c.WriteHeaders(h2.HeadersFrameParam{StreamID: 1})
-			for range 17_000 {
-				c.WriteContinuation(1, false, []byte(fragment))
+			for range frames {
+				c.WriteContinuation(1, false, bytes.Repeat([]byte{0x90}, size))
 			}
-			c.expect("0 GOAWAY 0 " + want)
+			c.expect("0 GOAWAY 0 ENHANCE_YOUR_CALM")
 		})
 	}
 	connected(t, func(c *client) {

@@ -21,9 +21,12 @@ const (
 // receive acts on the result of the Framer. As all functions in this file, it needs the mutex, and returns only errors
 // that end the connection.
 func (c *conn) receive(head h2.FrameHeader, frame h2.Frame, err error) error {
-	if broken, ok := errors.AsType[h2.StreamError](err); ok {
-		return c.receiveBroken(head, broken)
-	} else if err != nil {
+	switch broken, ofStream := errors.AsType[h2.StreamError](err); {
+	case ofStream && head.Type == h2.FrameHeaders: // later blocks would be decoded with the wrong table
+		return errProtocol
+	case ofStream:
+		return c.refuse(head.StreamID, broken.Code, nil)
+	case err != nil:
 		return err
 	}
 	switch f := frame.(type) {
@@ -91,17 +94,6 @@ func (c *conn) sendReset(id uint32, code h2.ErrCode) {
 	_ = c.framer.WriteRSTStream(id, code)
 }
 
-// receiveBroken handles a frame that the Framer holds against its stream only.
-func (c *conn) receiveBroken(head h2.FrameHeader, broken h2.StreamError) error {
-	if head.Type == h2.FrameHeaders {
-		if broken.Cause == nil { // the block was not decoded, so later ones would be read with the wrong table
-			return errProtocol
-		}
-		c.begin(head.StreamID)
-	}
-	return c.refuse(head.StreamID, broken.Code, broken.Cause)
-}
-
 // begin reports whether a header block opens a stream, and records that.
 func (c *conn) begin(id uint32) bool {
 	if id <= c.lastID || id%2 == 0 {
@@ -129,7 +121,8 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 		}
 		return c.spend(&c.resets, 1)
 	}
-	s := &stream{conn: c, id: id}
+	s := streams.Get().(*stream)
+	s.conn, s.id = c, id
 	if err := readRequest(&s.request, f); err != nil {
 		return c.refuse(id, h2.ErrCodeProtocol, err)
 	}

@@ -5,17 +5,20 @@ import (
 	"errors"
 	"net/http"
 	"net/textproto"
+	"slices"
 	"strings"
 
+	"golang.org/x/net/http/httpguts"
 	h2 "golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
 	"minato/internal/proxy/message"
 )
 
-// Why a request is malformed (section 8). The Framer has checked the characters, and the order of the fields.
+// Why a request is malformed (section 8).
 var (
-	errTarget     = errors.New("the method, the scheme or the path is missing or malformed")
+	errCharacter  = errors.New("a name or a value has a forbidden character, or a pseudo-header comes late")
+	errTarget     = errors.New("the method, the scheme or the path is missing, repeated or malformed")
 	errHost       = errors.New("the header Host differs from the authority, or appears twice")
 	errConnection = errors.New("a header is for a connection of HTTP/1.1")
 	errSpace      = errors.New("a value begins or ends with white space")
@@ -53,8 +56,12 @@ func checkBlock(f *h2.MetaHeadersFrame) error {
 	if f.Priority.StreamDep == f.StreamID {
 		return errDependency
 	}
-	for _, field := range f.Fields {
+	pseudo := len(f.PseudoFields())
+	for i, field := range f.Fields {
 		switch {
+		case !httpguts.ValidHeaderFieldValue(field.Value),
+			i >= pseudo && (!httpguts.ValidHeaderFieldName(field.Name) || strings.ToLower(field.Name) != field.Name):
+			return errCharacter
 		case len(textproto.TrimString(field.Value)) != len(field.Value):
 			return errSpace
 		case field.Name == "te" && message.Field{Name: field.Value}.Is("trailers"):
@@ -69,21 +76,21 @@ func checkBlock(f *h2.MetaHeadersFrame) error {
 func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	scheme := ""
 	for _, f := range pseudo {
+		var to *string
 		switch f.Name {
 		case ":method":
-			r.Method = f.Value
+			to = &r.Method
 		case ":scheme":
-			scheme = f.Value
+			to = &scheme
 		case ":authority":
-			r.Host = f.Value
+			to = &r.Host
 		case ":path":
-			r.Target = f.Value
-		default:
+			to = &r.Target
+		}
+		if to == nil || *to != "" || f.Value == "" {
 			return errTarget
 		}
-		if f.Value == "" {
-			return errTarget
-		}
+		*to = f.Value
 	}
 	r.SetTarget(r.Target)
 	valid := r.Method != "" && (scheme == "https" || scheme == "http") && !strings.ContainsAny(r.Path, " \t") &&
@@ -100,7 +107,7 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 // readFields gives the names their usual case, because some backends know no other.
 func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 	fields := frame.RegularFields()
-	r.Header = make(message.Header, 0, len(fields))
+	r.Header = slices.Grow(r.Header, len(fields))
 	hosts, cookies := 0, 0
 	for _, f := range fields {
 		switch f.Name {

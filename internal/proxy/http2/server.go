@@ -9,7 +9,7 @@
 //
 //	conn.go     a connection, from its preface to GOAWAY
 //	receive.go  the effect of each frame; limits.go says how much a client may send
-//	request.go  makes a request of a header block, or refuses it
+//	request.go  makes a request of a header block from decoder.go, or refuses it
 //	stream.go   a request from its start to its end, in a goroutine from workers.go
 //	upload.go   the body of a request
 //	respond.go  sends the response, when flow.go allows it; encoder.go compresses its header

@@ -12,7 +12,7 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// stream is one request, and its message.Responder. Its memory is never used for another one.
+// stream is one request, and its message.Responder.
 type stream struct {
 	conn    *conn
 	id      uint32
@@ -28,8 +28,11 @@ type stream struct {
 
 	credit      int64  // its window for DATA, less outflow.initial
 	needsWindow bool   // it is about to send content
+	waited      bool   // for its turn
 	queued      uint64 // the end of its last frame in the output
 }
+
+var streams = sync.Pool{New: func() any { return new(stream) }}
 
 // awaitPlace counts a new stream as working, and reports whether there is room for it. Otherwise some of the others
 // are closed, and end soon without further frames. A queue would hold memory that no budget counts, and an immediate
@@ -103,6 +106,10 @@ func (s *stream) end() {
 	if c.working--; c.working == 0 {
 		c.idleSince = time.Now()
 		c.finishIfIdle()
+	}
+	if s.answered && s.upload == nil && !s.waited { // so no timer and no other goroutine can have it
+		*s = stream{request: message.Request{Header: s.request.Header.Reset()}}
+		streams.Put(s)
 	}
 }
 
