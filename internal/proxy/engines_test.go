@@ -5,9 +5,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
+	"minato/internal/model"
 	"minato/internal/proxy/proxytest"
 	"minato/internal/proxy/wire"
 )
@@ -110,4 +112,18 @@ func TestAClientThatTakesNothingLosesItsResponse(t *testing.T) {
 			return w.metric("requests_total "+i.Name.Name+" default 2xx") == 1
 		})
 	})
+}
+
+// A proxy in front of this one would take the status for the start of a tunnel.
+func TestABackendOfHTTP2CannotSwitchProtocols(t *testing.T) {
+	w := start(t, nil)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusSwitchingProtocols)
+	}))
+	server.Config.Protocols = new(http.Protocols)
+	server.Config.Protocols.SetUnencryptedHTTP2(true)
+	server.Start()
+	defer server.Close()
+	w.change(w.serve("x", server.Listener.Addr().String()), func(i *model.Ingress) { i.Policy.Upstream.Protocol = model.GRPC })
+	begins(t, "the response", w.raw("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"), "HTTP/1.1 502")
 }

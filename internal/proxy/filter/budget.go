@@ -51,8 +51,8 @@ func claimRoom(x *exchange) bool {
 // headMemory returns what a large head needs beyond a usual claim, with its copies for the backend. Compression lets
 // one packet carry many such heads.
 func headMemory(r *message.Request) int64 {
-	const usual, perField, copies = 8 << 10, 32, 8
-	return copies * int64(max(len(r.Target)+r.Header.Size()+perField*cap(r.Header)-usual, 0))
+	const usual, copies = 8 << 10, 8
+	return copies * int64(max(r.HeadSize()-usual, 0))
 }
 
 func (x *exchange) overQUIC() bool { return x.in.Protocol == "HTTP/3.0" }

@@ -42,6 +42,7 @@ type conn struct {
 	relieved  sync.Cond          // working or unclaimed has fallen
 
 	frames, resets allowance
+	crossing       int // frames of DATA that may still cross the reset of an upload, and cost nothing
 	inflow         inflow
 	outflow        outflow
 	out            output
@@ -177,7 +178,7 @@ func (c *conn) awaitPause(left time.Duration) {
 	time.AfterFunc(pause, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if left <= pause || c.lastID == before && before != 0 {
+		if left <= pause || c.lastID == before && before != 0 && c.fullSince.IsZero() {
 			c.leave()
 		} else {
 			c.awaitPause(left - pause)

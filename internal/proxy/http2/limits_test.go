@@ -36,6 +36,10 @@ func TestAFloodEndsItsConnection(t *testing.T) {
 			c.post(1, "/wait")
 			c.get(3, "/100000")
 			c.post(5, "malformed")
+			if name == "PING" { // an upload that the server has ended pays only for DATA
+				c.answer = func(*message.Request, message.Responder) {}
+				c.post(7, "/answer")
+			}
 			for id := uint32(7); id < 2*2200; id += 2 {
 				send(c, id)
 			}

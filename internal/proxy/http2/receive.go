@@ -176,7 +176,10 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 		c.frames.earn(1)
 		return nil
 	}
-	c.free(size)
+	if c.free(size); c.crossing > 0 && len(content) > 0 {
+		c.crossing--
+		return err
+	}
 	return cmp.Or(err, c.spend(&c.frames, 1))
 }
 

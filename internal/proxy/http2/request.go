@@ -130,6 +130,9 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 	}
 	if cookies > 1 { // section 8.2.3
 		r.Header.Set("Cookie", r.Header.JoinBy("Cookie", "; "))
+		if cap(r.Header) > 4*len(r.Header) { // no budget would count the room of the crumbs
+			r.Header = slices.Clone(r.Header)
+		}
 	}
 	return nil
 }

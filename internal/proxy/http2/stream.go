@@ -5,7 +5,6 @@ import (
 	"io"
 	"sync"
 	"time"
-	"unsafe"
 
 	h2 "golang.org/x/net/http2"
 
@@ -60,8 +59,7 @@ func (s *stream) start(ended bool) {
 		s.upload = newUpload(s)
 		r.Body.Stream = s.upload
 	}
-	s.hold(streamMemory + len(r.Method) + len(r.Host) + len(r.Target) + r.Header.Size() +
-		cap(r.Header)*int(unsafe.Sizeof(message.Field{})))
+	s.hold(streamMemory + r.HeadSize())
 	c.streams[s.id] = s
 	c.server.workers.start(s)
 }
@@ -98,8 +96,8 @@ func (s *stream) end() {
 	if s.answered {
 		code = h2.ErrCodeNo // the rest of the upload is not needed (section 8.1)
 	}
-	if !s.closed() {
-		c.frames.earn(burst) // for the DATA that is on its way
+	if s.err == nil && !s.upload.complete() {
+		c.crossing = burst
 	}
 	s.reset(code, io.ErrClosedPipe)
 	c.relieved.Signal()

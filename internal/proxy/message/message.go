@@ -171,6 +171,11 @@ func (r *Request) Repeatable() bool {
 	return false
 }
 
+// HeadSize returns about how much memory the head of a client's request needs.
+func (r *Request) HeadSize() int {
+	return len(r.Method) + len(r.Host) + len(r.Target) + r.Header.Size() + len(r.Header)*int(unsafe.Sizeof(Field{}))
+}
+
 // SetTarget sets the path and the query from a text such as "/a?b".
 func (r *Request) SetTarget(target string) {
 	r.Path, r.Query = target, ""

@@ -165,6 +165,9 @@ func (c *call) inform(status int, h textproto.MIMEHeader) error {
 	if c.interim++; c.interim > message.MaxInterim {
 		return message.ErrInterim
 	}
+	if status == http.StatusSwitchingProtocols { // only HTTP/2 reports it here, and has no upgrades
+		return message.ErrSwitch
+	}
 	if c.informer == nil || status == http.StatusContinue { // the client's engine sends its own 100
 		return nil
 	}

@@ -46,7 +46,7 @@ func (r *Roster) Draining() bool { return r.draining.Load() }
 func (r *Roster) Closing() bool { return r.closing.Load() }
 
 // Shutdown begins to drain. After linger, or when ctx ends, it dismisses the connections and returns. Requests under
-// way go on, and a connection has the time first to begin its first one.
+// way go on, and a connection has at most the time first to begin its first one.
 func (r *Roster) Shutdown(ctx context.Context, linger, first time.Duration) {
 	r.draining.Store(true)
 	time.AfterFunc(first, func() { r.dismiss(true) })
