@@ -72,7 +72,7 @@ func checkBlock(f *h2.MetaHeadersFrame) error {
 	return nil
 }
 
-// readTarget leaves the characters of the method, the host and the query to a filter, which checks them for all engines.
+// readTarget leaves the characters of the method, the host and the query to a filter, as all engines do.
 func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	scheme := ""
 	for _, f := range pseudo {

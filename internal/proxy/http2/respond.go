@@ -59,7 +59,7 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// endConn ends the connection after its streams, and reports whether it has also queued the response. A refusal for lack
+// endConn ends the connection after its streams, and reports whether it has queued the response. A refusal for lack
 // of room has no body, and must not wait for the client, because no budget counts its stream.
 func (s *stream) endConn(r *message.Response) (queued bool) {
 	c := s.conn
