@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"regexp"
-	"strconv"
+	"slices"
 	"testing"
 	"time"
 
@@ -19,91 +17,62 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"minato/internal/run/instance"
+	"minato/internal/statuswriter"
+	"minato/internal/sys/netns"
 	"minato/test/load"
 	"minato/test/world"
 )
 
 var (
-	churnBatches = flag.Int("churn.batches", 12, "batches in one round of BenchmarkChurn")
-	churnSize    = flag.Int("churn.size", 1000, "Services in a batch, with 1/3 as many Ingresses and 1/48 as many pods")
-	churnRounds  = flag.Int("churn.rounds", 3, "rounds; memory is measured after the first and the last")
-	churnIdle    = flag.Duration("churn.idle", 15*time.Minute, "idle time before each measurement after a round")
+	churnSize     = flag.Int("churn.size", 1000, "Services in a round, with 1/3 as many Ingresses and 1/48 as many pods")
+	churnRounds   = flag.Int("churn.rounds", 40, "rounds; the programs rest after a quarter of them, and after the last")
+	churnIdle     = flag.Duration("churn.idle", 13*time.Minute, "the length of a rest; the store forgets within 12 minutes")
+	churnProfiles = flag.String("churn.profiles", "", "a folder for the profiles of the heaps and the goroutines")
 )
 
-// BenchmarkChurn reports the resident memory of an instance a minute after its start, and after it has created, used
-// and deleted many objects and was then idle. By default, a round has 12,000 Services, 4,008 Ingresses and 252 pods.
+// BenchmarkChurn reports how an instance, an agent, a DNS pod and an Ingress pod grow while objects are created, used
+// and deleted. Events last a minute.
 func BenchmarkChurn(b *testing.B) {
-	w := world.Start(b, world.Config{Images: []string{"nginx", "busybox"}})
+	w := world.Start(b, world.Config{Images: []string{"nginx", "busybox"}, Up: []string{"--event-ttl=1m"}})
 	w.Kubectl(b, "create", "deployment", "web", "--image=nginx")
 	w.Kubectl(b, "rollout", "status", "deployment/web", "--timeout=60s")
 	c := churn{b: b, w: w, api: client(b, w)}
-	time.Sleep(min(time.Minute, *churnIdle))
-	start := reportResident(b, w, "start")
+	c.agent, c.dns, c.ingress = startWorkloads(b, w)
+	programs := []program{instanceProgram(b, w), c.agent, c.dns, c.ingress}
+	rest(b, programs, "start", min(time.Minute, *churnIdle))
+	var before []float64
 	for round := 1; round <= *churnRounds; round++ {
 		began := time.Now()
-		for batch := range *churnBatches {
-			c.batch(fmt.Sprintf("r%db%d", round, batch))
+		c.round(fmt.Sprint("r", round))
+		fmt.Printf("round %d took %v\n", round, time.Since(began).Round(time.Second)) // b.Log shows it only at the end
+		if round == max(*churnRounds/4, 1) {
+			before = rest(b, programs, fmt.Sprint("round", round), *churnIdle)
 		}
-		fmt.Printf("round %d took %v: %v\n", round, time.Since(began).Round(time.Second), readResident(b, w))
-		if round != 1 && round != *churnRounds {
-			continue
-		}
-		for idle := time.Duration(0); idle < *churnIdle; {
-			step := min(time.Minute, *churnIdle-idle)
-			time.Sleep(step)
-			idle += step
-			fmt.Printf("idle for %v: %v\n", idle, readResident(b, w))
-		}
-		name := fmt.Sprintf("round%d", round)
-		now := reportResident(b, w, name)
-		// A kernel may drop the pages of the program's file. That must not count as memory that minato has freed.
-		b.ReportMetric(100*((now.anonymous+max(now.file, start.file))/start.total-1), name+"-growth-%")
+	}
+	for i, after := range rest(b, programs, fmt.Sprint("round", *churnRounds), *churnIdle) {
+		b.ReportMetric(100*(after/before[i]-1), programs[i].name+"-growth-%")
 	}
 	b.ReportMetric(0, "ns/op")
 }
 
-// resident is the resident memory of a process, in MB.
-type resident struct{ total, anonymous, file, peak float64 }
-
-func (r resident) String() string {
-	return fmt.Sprintf("%.0f MB (%.0f anonymous, %.0f of files), peak %.0f", r.total, r.anonymous, r.file, r.peak)
-}
-
-func reportResident(b *testing.B, w *world.World, name string) resident {
-	r := readResident(b, w)
-	fmt.Printf("%s: %v\n", name, r) // b.Log would show it only at the end
-	b.ReportMetric(r.total, name+"-RSS-MB")
-	b.ReportMetric(r.anonymous, name+"-anon-MB")
-	b.ReportMetric(r.file, name+"-file-MB")
-	return r
-}
-
-func readResident(b *testing.B, w *world.World) resident {
-	inst, err := instance.New(w.Name, w.StateDir)
-	if err != nil {
-		b.Fatal(err)
-	}
-	pid, err := inst.Holder()
-	if err != nil {
-		b.Fatal(err)
-	}
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		b.Fatal(err)
-	}
-	field := func(name string) float64 {
-		m := regexp.MustCompile(name + `:\s+(\d+) kB`).FindSubmatch(status)
-		if m == nil {
-			b.Fatalf("no %s in:\n%s", name, status)
+// rest returns the anonymous memory of each program. That rises until the next collection, so it is the median of the
+// last 100 seconds.
+func rest(b *testing.B, programs []program, when string, idle time.Duration) (anonymous []float64) {
+	const samples = 21
+	window, all := min(idle/2, 100*time.Second), make([][]float64, len(programs))
+	time.Sleep(idle - window)
+	for range samples {
+		time.Sleep(window / samples)
+		for i, p := range programs {
+			all[i] = append(all[i], p.anonymousMB(b))
 		}
-		kb, err := strconv.ParseFloat(string(m[1]), 64)
-		if err != nil {
-			b.Fatal(err)
-		}
-		return kb / 1024
 	}
-	return resident{field("VmRSS"), field("RssAnon"), field("RssFile") + field("RssShmem"), field("VmHWM")}
+	for i, p := range programs {
+		slices.Sort(all[i])
+		anonymous = append(anonymous, all[i][samples/2])
+		p.printState(b, when, anonymous[i])
+	}
+	return anonymous
 }
 
 // churn creates, uses and deletes objects. No name is used twice.
@@ -111,12 +80,14 @@ type churn struct {
 	b   *testing.B
 	w   *world.World
 	api kubernetes.Interface
+
+	agent, dns, ingress program
 }
 
-// churnPatience is how long a step of a batch may take on a busy machine.
+// churnPatience is how long a step of a round may take on a busy machine.
 const churnPatience = 10 * time.Minute
 
-func (c churn) batch(prefix string) {
+func (c churn) round(prefix string) {
 	ctx, core := c.b.Context(), c.api.CoreV1()
 	services, pods := core.Services("default"), core.Pods("default")
 	ingresses := c.api.NetworkingV1().Ingresses("default")
@@ -146,16 +117,23 @@ func (c churn) batch(prefix string) {
 		return err
 	})
 	c.each(nIngresses, func(i int) error {
-		_, err := ingresses.Create(ctx, &networkingv1.Ingress{ObjectMeta: meta(i), Spec: ingressTo(name(i))},
-			metav1.CreateOptions{})
+		spec := ingressTo(name(i))
+		if i%2 == 1 {
+			spec.IngressClassName = new(podClass)
+		}
+		_, err := ingresses.Create(ctx, &networkingv1.Ingress{ObjectMeta: meta(i), Spec: spec}, metav1.CreateOptions{})
 		return err
 	})
 
 	for i := range nServices {
-		c.await(func() error { return c.resolve(1+i%3, name(i), addresses[i]) })
+		for _, server := range []string{world.Default().DNS, c.dns.addr} {
+			c.await(func() error { return c.resolve(1+i%3, server, name(i), addresses[i]) })
+		}
 	}
 	for i := range nIngresses {
-		c.await(func() error { return c.fetch(1+i%3, name(i)) })
+		proxy := []string{world.At(world.Default().Node(1+i%3), 80), world.At(c.ingress.addr, statuswriter.FrontPorts.HTTP)}[i%2]
+		c.await(func() error { return fetch(c.w.NodeNetns("node1"), proxy, name(i)) })
+		c.await(func() error { return fetch(c.agent.ns, world.At(addresses[i], 80), name(i)) })
 	}
 	c.await(func() error {
 		list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: mine.LabelSelector,
@@ -211,21 +189,21 @@ func (c churn) each(n int, request func(i int) error) {
 
 func (c churn) await(check func() error) { world.Eventually(c.b, churnPatience, check) }
 
-func (c churn) resolve(node int, service, address string) error {
+func (c churn) resolve(node int, server, service, address string) error {
 	name := service + ".default.svc.cluster.local."
 	q := load.Questions{IPv6: world.OverIPv6(), Names: map[string]string{name: address},
-		From: load.Source{NS: c.w.NodeNetns(fmt.Sprint("node", node)), DNS: world.At(world.Default().DNS, 53)}}
+		From: load.Source{NS: c.w.NodeNetns(fmt.Sprint("node", node)), DNS: world.At(server, 53)}}
 	return q.Ask(name)
 }
 
-func (c churn) fetch(node int, service string) error {
-	request, err := http.NewRequest(http.MethodGet, "http://"+world.At(world.Default().Node(node), 80), nil)
+func fetch(from netns.NS, at, service string) error {
+	request, err := http.NewRequest(http.MethodGet, "http://"+at, nil)
 	if err != nil {
 		return err
 	}
 	request.Host = service + ".example.com"
 	client := http.Client{Timeout: 10 * time.Second,
-		Transport: &http.Transport{DialContext: c.w.Host.DialContext, DisableKeepAlives: true}}
+		Transport: &http.Transport{DialContext: from.DialContext, DisableKeepAlives: true}}
 	response, err := client.Do(request)
 	if err != nil {
 		return err

@@ -38,13 +38,16 @@ func BenchmarkLoopingConfigMap(b *testing.B) {
 		_, err := configMaps.Patch(b.Context(), "loop", types.MergePatchType, fmt.Appendf(nil, `{"data":{"n":"%d"}}`, i),
 			metav1.PatchOptions{})
 		if err != nil {
-			b.Fatalf("patch %d, with %v: %v", i, readResident(b, w), err)
+			b.Fatalf("patch %d, with %.0f MB: %v", i, instanceProgram(b, w).anonymousMB(b), err)
 		}
 		largest = max(largest, storeSize(w))
 	}
 	b.ReportMetric(float64(*loopPatches)/time.Since(began).Seconds(), "patches/s")
 	create("afterwards")
-	b.ReportMetric(reportResident(b, w, "end").peak, "peak-RSS-MB")
+	status, _ := instanceProgram(b, w).status(b)
+	b.ReportMetric(float64(status.VmRSS>>20), "end-RSS-MB")
+	b.ReportMetric(float64(status.RssAnon>>20), "end-anon-MB")
+	b.ReportMetric(float64(status.VmHWM>>20), "peak-RSS-MB")
 	b.ReportMetric(largest, "peak-store-MB")
 	b.ReportMetric(0, "ns/op")
 }

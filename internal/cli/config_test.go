@@ -96,6 +96,7 @@ func TestEveryFlagThatIsRememberedCanBeNamed(t *testing.T) {
 		--publish --lan-zone=home.arpa
 		--http-engine=standard --gateway-api=false --take-over-flag=nginx:--time-buckets=1,2 --take-over-flag=--v=2
 		--take-over-default=proxy-body-size=1m --shutdown-grace=5m0s --disable-svc-external-name --network-policy=audit
+		--event-ttl=2h0m0s
 		--kubeconfig=/lab --take-over-configmap=a/b --certificate-lifetime=720h0m0s --registry-hosts=` + t.TempDir())
 	others := []string{"config", "detach", "replace", "log-level", "nodes", "host"} // the last two exclude some of args
 	upCommandFlags(new(upFlags)).Flags().VisitAll(func(f *pflag.Flag) {

@@ -91,6 +91,9 @@ func flagsOf(c instance.Config) (flags []string) {
 	add("publish", fmt.Sprint(c.Publish))
 	add("lan-zone", c.LANZone)
 	add("registry-port", fmt.Sprint(c.RegistryPort))
+	if c.EventTTL != 0 {
+		add("event-ttl", c.EventTTL.String())
+	}
 	if c.CertificateLifetime != 0 {
 		add("certificate-lifetime", c.CertificateLifetime.String())
 	}

@@ -44,7 +44,7 @@ func inheritNothing() error {
 // foreground runs the instance until a signal ends it. After an interrupt, it also takes the instance down. After
 // SIGTERM, the pods keep running, and the next start continues with them.
 func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config, o run.Options,
-	stderr io.Writer) error {
+	old *predecessor, stderr io.Writer) error {
 	o.Progress = stderr
 	end := func(error) {}
 	if fd, err := strconv.Atoi(os.Getenv(progressFD)); err == nil {
@@ -66,10 +66,10 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 	defer passSignal()
 	stopPassing := context.AfterFunc(ctx, passSignal)
 	o.Ready = func() { stopPassing() }
-	r, err := run.Up(running, inst, cfg, o)
+	r, err := upAfterBackup(running, inst, cfg, o)
 	err = client.AdviseOnFullDisk(err)
 	end(err)
-	if err != nil {
+	if err = old.restartAfter(ctx, err, stderr); err != nil {
 		return err
 	}
 	select {
@@ -115,12 +115,16 @@ func startAgain(inst instance.Instance, logLevel string) error {
 
 // detach starts this program again in the background, in its own session, and shows its progress until it is ready.
 func detach(ctx context.Context, inst instance.Instance, args []string, stderr io.Writer) error {
-	if err := inst.MakeDirs(); err != nil {
-		return err
-	}
 	exe, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
+	}
+	return detachCommand(ctx, inst, exec.Command(exe, append(args, "--detach=false")...), stderr)
+}
+
+func detachCommand(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, stderr io.Writer) error {
+	if err := inst.MakeDirs(); err != nil {
+		return err
 	}
 	logFile, err := os.OpenFile(inst.LogFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
@@ -132,10 +136,9 @@ func detach(ctx context.Context, inst instance.Instance, args []string, stderr i
 		return fmt.Errorf("open a pipe: %w", err)
 	}
 	defer r.Close()
-	cmd := exec.Command(exe, append(args, "--detach=false")...)
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.ExtraFiles = []*os.File{w}
-	cmd.Env = append(os.Environ(), progressFD+"=3")
+	cmd.Env = append(cmd.Environ(), progressFD+"=3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		w.Close()

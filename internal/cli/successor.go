@@ -7,6 +7,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -45,20 +47,23 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 		return fmt.Errorf("find process %d, which runs the cluster: %w", pid, err)
 	}
 	defer unix.Close(process)
-	level, detached, err := imitate(pid)
+	running, err := readLaunch(pid)
 	if err != nil {
 		return fmt.Errorf("read the settings of process %d, which runs the cluster: %w", pid, err)
 	}
 	if err := inheritNothing(); err != nil {
 		return err
 	}
+	exe, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("find this program: %w", err)
+	}
 	cfg := old
 	cfg.Nodes, cfg.NodesChanged = next.Nodes, true
 	if err := inst.Save(cfg); err != nil {
 		return err
 	}
-	// An interrupted successor would end together with its predecessor.
-	start := func() error { return detach(context.WithoutCancel(ctx), inst, replaceArgs(inst, level), stderr) }
+	start := func() error { return running.replace(ctx, inst, exe, stderr) }
 	if err = start(); err != nil {
 		undone := inst.Save(old)
 		if undone == nil && !readyIn(inst, pid) {
@@ -70,7 +75,7 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 		}
 		err = fmt.Errorf("the cluster keeps its nodes: %w", err)
 	}
-	if !detached && !readyIn(inst, pid) {
+	if !running.detached && !readyIn(inst, pid) {
 		fmt.Fprintf(stderr, "  waiting for process %d, in the foreground, to take the cluster back\n", pid)
 		for !readyIn(inst, pid) && !hasEnded(process) {
 			if err := wake.Sleep(ctx, pollInterval); err != nil {
@@ -84,29 +89,36 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 	return errors.Join(err, awaitHandover(ctx, inst))
 }
 
-// imitate gives this process the environment of the `minato up` in process pid, which names the owner of its files and
-// its proxies. It returns the settings of that process that are not saved.
-func imitate(pid int) (level slog.Level, detached bool, err error) {
+// launch has the settings of a `minato up` that are not saved.
+type launch struct {
+	environment []string // names the owner of its files, and its proxies
+	level       slog.Level
+	detached    bool
+}
+
+func readLaunch(pid int) (l launch, err error) {
 	var lists [2][]string
 	for i, file := range []string{"environ", "cmdline"} {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
 		if err != nil {
-			return 0, false, err
+			return l, err
 		}
-		lists[i] = strings.Split(string(b), "\x00")
+		lists[i] = strings.FieldsFunc(string(b), func(r rune) bool { return r == 0 })
 	}
-	os.Clearenv()
-	for _, variable := range lists[0] {
-		if name, value, _ := strings.Cut(variable, "="); name == progressFD {
-			detached = true
-		} else if name != "" {
-			err = errors.Join(err, os.Setenv(name, value))
-		}
-	}
+	l.environment = slices.DeleteFunc(lists[0], func(v string) bool { return strings.HasPrefix(v, progressFD+"=") })
+	l.detached = len(l.environment) < len(lists[0])
 	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
-	c.Flags().Var(client.OneValue(&level, "info", parseLevel), "log-level", "")
-	err = errors.Join(err, c.ParseFlags(lists[1]))
-	return level, detached, err
+	c.Flags().Var(client.OneValue(&l.level, "info", parseLevel), "log-level", "")
+	err = c.ParseFlags(lists[1])
+	return l, err
+}
+
+// replace lets a program take over the instance in the background, with the saved settings and those of the launch. An
+// interrupt does not reach it, because it would end together with its predecessor.
+func (l launch) replace(ctx context.Context, inst instance.Instance, program string, stderr io.Writer) error {
+	cmd := exec.Command(program, replaceArgs(inst, l.level)...)
+	cmd.Env = l.environment
+	return detachCommand(context.WithoutCancel(ctx), inst, cmd, stderr)
 }
 
 func replaceArgs(inst instance.Instance, level slog.Level) []string {

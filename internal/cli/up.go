@@ -83,15 +83,19 @@ func upCommand(o *options) *cobra.Command {
 		if err := inheritNothing(); err != nil {
 			return err
 		}
+		var old *predecessor
+		if f.replace && !detached {
+			old = findPredecessor(inst, c.ErrOrStderr())
+		}
 		if f.detach {
-			return detach(c.Context(), inst, args, c.ErrOrStderr())
+			return old.restartAfter(c.Context(), detach(c.Context(), inst, args, c.ErrOrStderr()), c.ErrOrStderr())
 		}
 		if err := machine.BypassProxy(cfg); err != nil {
 			return err
 		}
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), &slog.HandlerOptions{Level: f.logLevel}))
 		opt := run.Options{Log: log, Owner: owner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
-		err = foreground(c.Context(), inst, cfg, opt, c.ErrOrStderr())
+		err = foreground(c.Context(), inst, cfg, opt, old, c.ErrOrStderr())
 		if errors.Is(err, machine.ErrMoved) {
 			log.Warn("restarting", "error", err)
 			return startAgain(inst, f.logLevel.String())
@@ -204,6 +208,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"add the cluster to this kubeconfig (default $KUBECONFIG or ~/.kube/config)")
 	fl.Var(client.OneValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
 		"how long the cluster's certificates last, such as 720h; they are renewed after half of it (default: two years)")
+	fl.Var(client.OneValue(&f.cfg.EventTTL, "", parseLifetime), "event-ttl",
+		"how long Events are kept, such as 24h (default: one hour)")
 	fl.Var(client.OneValue(&f.cfg.ShutdownGrace, "", parseShutdownGrace), "shutdown-grace",
 		"longest time that a pod gets to stop when systemd shuts the machine down, such as 5m (default: one minute)")
 	fl.Var(client.OneValue(&f.logLevel, "info", parseLevel), "log-level",
@@ -303,6 +309,7 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("lan-zone"), &want.LANZone, f.cfg.LANZone)
 	set(given("registry-port"), &want.RegistryPort, f.cfg.RegistryPort)
 	set(given("certificate-lifetime"), &want.CertificateLifetime, f.cfg.CertificateLifetime)
+	set(given("event-ttl"), &want.EventTTL, f.cfg.EventTTL)
 	set(given("shutdown-grace"), &want.ShutdownGrace, f.cfg.ShutdownGrace)
 	set(given("registry-hosts"), &want.RegistryHosts, f.cfg.RegistryHosts)
 	set(want.Kubeconfig == "" || given("kubeconfig"), &want.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
@@ -375,7 +382,7 @@ func parseServer(text string) (netip.AddrPort, error) {
 	return server, err
 }
 
-// parseLifetime parses the lifetime of certificates. An empty text restores the default.
+// parseLifetime parses the lifetime of certificates or Events. An empty text restores the default.
 func parseLifetime(text string) (time.Duration, error) {
 	d, err := time.ParseDuration(text)
 	if text != "" && (err != nil || d < 10*time.Second || d > 87600*time.Hour) {

@@ -33,7 +33,7 @@ func (u *up) startAPI() error {
 		ServiceCIDRs: u.cfg.ServiceCIDRs(), DNSAddrs: u.cfg.DNSAddrs(), ClusterDomain: u.cfg.ClusterDomain,
 		Machine:   u.machineAddrs,
 		NodePorts: apiserver.PortRange{First: 30000, Last: 32767}, Dial: u.dial, Log: u.opt.Log,
-		CertificateLifetime: u.cfg.CertificateLifetime, Notice: warn, Seed: gateways.Seed,
+		CertificateLifetime: u.cfg.CertificateLifetime, EventTTL: u.cfg.EventTTL, Notice: warn, Seed: gateways.Seed,
 		PolicyWarning: u.policies.policyWarning, Instance: u.gate, Services: u.gate,
 	})
 	if err != nil {

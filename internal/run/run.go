@@ -149,7 +149,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, late, inst.Name)
 		}
 		u.sockets.Close()
-		if replaced {
+		if replaced && ctx.Err() != nil { // after a failure, the command starts the replaced program again
 			u.Say("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
 				inst.Name)
 		}

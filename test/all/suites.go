@@ -31,6 +31,9 @@ func suites(top string) ([]suite, error) {
 	kubeadm, errKubeadm := functions(top, "Test", "test/cluster")
 	guests, errGuests := functions(top, "Test", "test/vm")
 	stresses, errStresses := functions(top, "Test", "test/stress/instance")
+	stresses = slices.DeleteFunc(stresses, func(name string) bool { // a part of test-upgrade
+		return strings.HasSuffix(name, "PreviousRelease")
+	})
 	fuzzers, errFuzzers := functions(top, "Fuzz", ".*")
 	updates := []string{"TestUpdate", "TestWeek", "TestControlPlanes"} // they start from earlier releases
 	kubeadm = slices.DeleteFunc(kubeadm, func(name string) bool {      // the first two have targets of their own

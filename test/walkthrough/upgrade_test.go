@@ -4,6 +4,7 @@ package walkthrough
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"minato/internal/cluster/apiserver/kubeversion"
 	"minato/test/world"
 )
 
@@ -73,13 +75,28 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		applyPolicy(t, w, "default", "http", "{ingress: [{ports: [{port: 80}]}]}")
 	}
 	applyPolicy(t, w, "default", "closed", "{}")
-	before := objects(t, w)
+	before, served := objects(t, w), w.Kubectl(t, "api-versions")
+	oldBackup := filepath.Join(t.TempDir(), "backup")
+	mustVerb(t, w, "backup", oldBackup)
+	wantWhole := func(when string) {
+		t.Helper()
+		after := objects(t, w) + "\n" + w.Kubectl(t, "api-versions")
+		for object := range strings.Lines(before + "\n" + served) {
+			if !strings.Contains(after, object) {
+				t.Errorf("%s: lost %s", when, object)
+			}
+		}
+		w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
+	}
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	client := &asker{url: "http://" + world.At(world.Default().Node(1), 30080)}
 	var asking sync.WaitGroup
 	asking.Go(func() { client.run(ctx, w) })
+	w.Minato = current
+	failToReplace(t, w, previous)
+	wantWhole("a failed upgrade")
 	for _, step := range []struct {
 		name, program string
 		args          []string
@@ -100,18 +117,22 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 		if step.name == "stop" {
 			continue
 		}
-		after := objects(t, w)
-		for object := range strings.Lines(before) {
-			if !strings.Contains(after, object) {
-				t.Errorf("%s: lost %s", step.name, object)
-			}
-		}
-		w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
+		wantWhole(step.name)
 	}
 	if client.failed > 0 || client.asked < 10 {
 		t.Errorf("%d of %d connections failed, the last with: %v", client.failed, client.asked, client.last)
 	}
 
+	newBackup := filepath.Join(t.TempDir(), "backup")
+	mustVerb(t, w, "backup", newBackup)
+	for _, step := range [][3]string{{previous, newBackup, previous}, {current, oldBackup, previous}, {current, oldBackup, current}} {
+		mustVerb(t, w, "down")
+		w.Minato = step[0]
+		mustVerb(t, w, "restore", "--force", step[1])
+		w.Minato = step[2]
+		mustVerb(t, w, "up", "--detach")
+		wantWhole(fmt.Sprint("restore ", step))
+	}
 	// An earlier release may know no table for policies, so it gets the cluster without one.
 	w.Kubectl(t, "delete", "networkpolicy", "http", "--ignore-not-found")
 	for _, mode := range []string{"enforce", "off"} {
@@ -123,4 +144,49 @@ func TestAClusterOfThePreviousReleaseMovesToThisOneAndBack(t *testing.T) {
 	w.Kubectl(t, "rollout", "status", "deployment", "web", "--timeout=60s")
 	w.Must(t, "curl", "-fsS", "--retry", "5", "--retry-all-errors", "-m", "5", client.url)
 	w.Minato = current
+}
+
+// failToReplace lets a start fail after it has taken over and saved its settings. The program must then run again.
+func failToReplace(t *testing.T, w *world.World, program string) {
+	t.Helper()
+	taken, err := w.Host.Listen(t.Context(), "tcp", "127.0.0.1:5999")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	r := w.Verb("up", "--replace", "--detach", "--registry-port=5999")
+	wantText(t, r.Stderr, "5999", "the former program runs the cluster again")
+	if running, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", w.Signal(t, 0))); r.Err == nil || running != program {
+		t.Fatalf("%s runs, want %s; the command has ended with %v", running, program, r.Err)
+	}
+}
+
+func TestAnUpgradeThatFailsLeavesARunningCluster(t *testing.T) {
+	t.Parallel()
+	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
+	current, former := w.Minato, filepath.Join(t.TempDir(), "minato")
+	w.Must(t, "cp", current, former)
+	w.Minato = former
+	mustVerb(t, w, "up", "--replace", "--detach")
+	w.Must(t, "rm", former) // as a package manager does
+	w.Minato = current
+	w.Kubectl(t, "create", "configmap", "kept")
+	failToReplace(t, w, former+" (deleted)")
+
+	// The state says that the last start had an earlier Kubernetes, and the disk has no room for the backup.
+	w.Must(t, "sed", "-i", `/"kubernetes":/d`, filepath.Join(w.StateDir, "instance.json"))
+	backup, pid := filepath.Join(w.StateDir, "before-"+kubeversion.Minor+".backup"), w.Signal(t, 0)
+	w.Must(t, "ln", "-s", "/dev/full", backup+".new")
+	r := w.Verb("up", "--replace", "--detach")
+	if wantText(t, r.Stderr, "was not upgraded", "no space left"); r.Err == nil || w.Signal(t, 0) != pid {
+		t.Fatalf("the process was replaced without a backup: %v", r.Err)
+	}
+
+	wantText(t, mustVerb(t, w, "up", "--replace", "--detach"), "saving "+backup)
+	w.Kubectl(t, "delete", "configmap", "kept")
+	mustVerb(t, w, "up", "--replace", "--detach") // makes no second backup
+	mustVerb(t, w, "down")
+	mustVerb(t, w, "restore", "--force", backup)
+	mustVerb(t, w, "up", "--detach")
+	w.Kubectl(t, "get", "configmap", "kept")
 }

@@ -136,6 +136,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	wantText(t, l.w.Shell("/", l.line("", "curl -s --noproxy '*' -H 'Impersonate-User: nobody' "+page+"/state")).Stdout,
 		`"instance":"`+l.w.Name+`"`)
 	wantText(t, l.w.OnLAN("kubectl", "get", "--raw", "/minato/backup").Stderr, "NotFound")
+	wantText(t, l.w.OnLAN("kubectl", "get", "--raw", "/minato/profile/heap").Stderr, "NotFound")
 	wantText(t, l.w.Verb("service", "web", "-n", "shop", "--url").Stderr, "kubectl minato service web -n shop")
 
 	l.kubectl(t, "-n shop patch service web --patch-file /dev/stdin", `spec: {loadBalancerSourceRanges: [192.0.2.0/24]}`)

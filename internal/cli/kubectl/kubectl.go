@@ -5,6 +5,7 @@ package kubectl
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -45,9 +46,17 @@ func command(args []string) *cobra.Command {
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50)
 	return cmd.NewDefaultKubectlCommandWithArgs(cmd.KubectlOptions{
-		PluginHandler: cmd.NewDefaultPluginHandler(plugin.ValidPluginFilenamePrefixes),
+		PluginHandler: plugins{cmd.NewDefaultPluginHandler(plugin.ValidPluginFilenamePrefixes)},
 		Arguments:     append([]string{"kubectl"}, args...),
 		ConfigFlags:   flags,
 		IOStreams:     genericiooptions.IOStreams{In: os.Stdin, Out: os.Stdout, ErrOut: os.Stderr},
 	})
+}
+
+// plugins withholds KUBECTL_PATH. It would name minato's file, which is kubectl only under that name.
+type plugins struct{ cmd.PluginHandler }
+
+func (p plugins) Execute(program string, args, environment []string) error {
+	return p.PluginHandler.Execute(program, args,
+		slices.DeleteFunc(environment, func(v string) bool { return strings.HasPrefix(v, "KUBECTL_PATH=") }))
 }

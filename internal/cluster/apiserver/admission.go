@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/restmapper"
 	controlplane "k8s.io/kubernetes/pkg/controlplane/apiserver/admission"
 	certapproval "k8s.io/kubernetes/plugin/pkg/admission/certificates/approval"
+	"k8s.io/kubernetes/plugin/pkg/admission/certificates/ctbattest"
 	certsigning "k8s.io/kubernetes/plugin/pkg/admission/certificates/signing"
 	certsubject "k8s.io/kubernetes/plugin/pkg/admission/certificates/subjectrestriction"
 	"k8s.io/kubernetes/plugin/pkg/admission/defaulttolerationseconds"
@@ -40,9 +41,9 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageobjectinuseprotection"
 )
 
-// admit builds the admission chain: upstream's default plugins in upstream's order, and notEnforced. Two are left out:
-// NodeDeclaredFeatureValidator, because the kubelets declare no features, and ClusterTrustBundleAttest, because that
-// resource is not served. Plugins for webhooks and policies are built when the first of these is configured.
+// admit builds the admission chain: upstream's default plugins in upstream's order, and notEnforced. It leaves out
+// NodeDeclaredFeatureValidator, because the kubelets declare no features. Plugins for webhooks and policies are built
+// when the first of these is configured.
 func (s *Server) admit(ctx context.Context, authz authorizer.Authorizer) (admission.Interface, error) {
 	init, err := s.admissionInitializers(ctx, authz)
 	if err != nil {
@@ -68,6 +69,7 @@ func (s *Server) admit(ctx context.Context, authz authorizer.Authorizer) (admiss
 		{runtimeclass.PluginName, runtimeclass.Register, ""},
 		{certapproval.PluginName, certapproval.Register, ""},
 		{certsigning.PluginName, certsigning.Register, ""},
+		{ctbattest.PluginName, ctbattest.Register, ""},
 		{certsubject.PluginName, certsubject.Register, ""},
 		{defaultingressclass.PluginName, defaultingressclass.Register, ""},
 		{podtopologylabels.PluginName, podtopologylabels.Register, ""},

@@ -4,6 +4,7 @@
 package apiserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,8 @@ type Config struct {
 	Log  *slog.Logger
 	// CertificateLifetime is how long new certificates last; zero means two years.
 	CertificateLifetime time.Duration
+	// EventTTL is how long an Event is kept; zero means an hour, as in upstream.
+	EventTTL time.Duration
 	// Notice tells the user that Start has changed the certificate authority. The log has the same text.
 	Notice func(text string)
 	// Seed may change the store before the API reads it. The key of an object is prefix/GROUP/RESOURCE/NAME.
@@ -107,6 +110,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if len(cfg.Listeners) == 0 {
 		return nil, errors.New("the API needs at least one listener")
 	}
+	cfg.EventTTL = cmp.Or(cfg.EventTTL, time.Hour)
 	s := &Server{cfg: cfg, metrics: metrics.Scheme(), own: newOwnDialer(), done: make(chan struct{})}
 	ctx, s.cancel = context.WithCancelCause(ctx)
 	if err := s.start(ctx); err != nil {

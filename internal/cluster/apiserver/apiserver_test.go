@@ -56,7 +56,7 @@ func TestVersionIsUpstreamsRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v.GitVersion != "v1.36.3" || v.Major != "1" || v.Minor != "36" {
+	if v.GitVersion != "v1.37.3" || v.Major != "1" || v.Minor != "37" {
 		t.Errorf("the API says it is %s (%s.%s)", v.GitVersion, v.Major, v.Minor)
 	}
 }

@@ -50,12 +50,13 @@ func (t tokens) audiences() authenticator.Audiences { return authenticator.Audie
 // system:anonymous. A request with an invalid token is refused.
 func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kubernetes.Interface,
 	inf informers.SharedInformerFactory, expiring *expiringClients) (authenticator.Request, error) {
-	core := inf.Core().V1()
+	core, webhooks := inf.Core().V1(), inf.Admissionregistration().V1()
 	// Do not use an informer for Secrets: nothing else here needs all Secrets in memory, and tokens are seldom bound to
 	// one. With an empty lister, the getter asks the API.
 	secrets := corelisters.NewSecretLister(cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{}))
 	getter := serviceaccountgetter.NewGetterFromClient(client, secrets, core.ServiceAccounts().Lister(),
-		core.Pods().Lister(), core.Nodes().Lister())
+		core.Pods().Lister(), core.Nodes().Lister(), webhooks.ValidatingWebhookConfigurations().Lister(),
+		webhooks.MutatingWebhookConfigurations().Lister())
 	inSecrets, err := t.authenticateSecrets(getter, client)
 	if err != nil {
 		return nil, err

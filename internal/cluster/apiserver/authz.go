@@ -16,7 +16,7 @@ import (
 
 // authorize returns an RBAC authorizer. system:masters is allowed everything, even before the roles are read.
 // Upstream's Node authorizer is left out: it isolates nodes from each other, and here all nodes are one process.
-func authorize(inf informers.SharedInformerFactory) (authorizer.Authorizer, authorizer.RuleResolver) {
+func authorize(inf informers.SharedInformerFactory) (authorizer.Authorizer, authorizer.RuleResolver, error) {
 	v1 := inf.Rbac().V1()
 	roles := rbac.New(
 		&rbac.RoleGetter{Lister: v1.Roles().Lister()},
@@ -26,7 +26,11 @@ func authorize(inf informers.SharedInformerFactory) (authorizer.Authorizer, auth
 	)
 	read := awaitRoles(v1.Roles().Informer().HasSynced, v1.RoleBindings().Informer().HasSynced,
 		v1.ClusterRoles().Informer().HasSynced, v1.ClusterRoleBindings().Informer().HasSynced)
-	return union.New(authorizerfactory.NewPrivilegedGroups(user.SystemPrivilegedGroup), read, roles), roles
+	masters := authorizerfactory.NewPrivilegedGroups(user.SystemPrivilegedGroup)
+	all, err := union.New(union.NamedAuthorizer{AuthorizerName: "masters", Authorizer: masters},
+		union.NamedAuthorizer{AuthorizerName: "roles-read", Authorizer: read},
+		union.NamedAuthorizer{AuthorizerName: "rbac", Authorizer: roles})
+	return all, roles, err
 }
 
 // awaitRoles holds requests back until the roles are read. Otherwise, the clients that have waited for a new process

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/storagebackend/factory"
 	"k8s.io/apiserver/pkg/storage/value/encrypt/identity"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/klog/v2"
 
 	"minato/internal/cluster/apiserver/store"
 	"minato/internal/cluster/apiserver/watchhistory"
@@ -36,13 +37,14 @@ func (b backend) direct(cfg *storagebackend.ConfigForResource, prefix string, _ 
 	versioner := storage.APIObjectVersioner{}
 	s, err := etcd3.New(kube, compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
 		identity.NewEncryptCheckTransformer(), cfg.LeaseManagerConfig,
-		etcd3.NewDefaultDecoder(cfg.Codec, versioner), versioner)
+		etcd3.WithCorruptObjErrorHandlingDecoder(etcd3.NewDefaultDecoder(cfg.Codec, versioner)), versioner)
 	if err != nil {
 		disconnect()
 		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
 	}
 	// Subresources share the storage, and each of them destroys it.
-	return s, sync.OnceFunc(func() { s.Close(); disconnect() }), nil
+	return etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource),
+		sync.OnceFunc(func() { s.Close(); disconnect() }), nil
 }
 
 // cached is a generic.StorageDecorator with upstream's watch cache, which serves watches and most reads from memory.
@@ -69,14 +71,12 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 		destroy()
 		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
 	}
-	history, err := watchhistory.New(c)
-	if err != nil {
-		c.Stop()
-		destroy()
-		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
-	}
 	trimming, stopTrimming := context.WithCancel(context.Background())
-	go history.Run(trimming, changed)
+	if history, err := watchhistory.New(c); err != nil {
+		klog.ErrorS(err, "a watch cache keeps its old events, and needs more memory", "resource", cfg.GroupResource)
+	} else {
+		go history.Run(trimming, changed)
+	}
 	d := cacher.NewCacheDelegator(c, s)
 	return d, sync.OnceFunc(func() { stopTrimming(); d.Stop(); c.Stop(); destroy() }), nil
 }

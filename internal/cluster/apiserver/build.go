@@ -62,7 +62,10 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 	if err != nil {
 		return nil, err
 	}
-	authz, rules := authorize(s.informers)
+	authz, rules, err := authorize(s.informers)
+	if err != nil {
+		return nil, err
+	}
 	cfg.Authorization.Authorizer = authz
 	cfg.Authentication.APIAudiences = tokens.audiences()
 	s.secretTokens = tokens.inSecrets
@@ -205,7 +208,7 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 	if err := server.InstallLegacyAPIGroup(genericapiserver.DefaultLegacyAPIPrefix, &info); err != nil {
 		return fmt.Errorf("install the core resources: %w", err)
 	}
-	infos, err := groups(cfg, s.client, rules)
+	infos, err := groups(cfg, s.client, rules, s.cfg.EventTTL)
 	if err != nil {
 		return err
 	}

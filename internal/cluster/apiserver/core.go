@@ -15,6 +15,7 @@ import (
 	genericapirequest "k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/apiserver/pkg/registry/generic"
 	"k8s.io/apiserver/pkg/registry/rest"
+	proxyutil "k8s.io/apiserver/pkg/util/proxy"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	api "k8s.io/kubernetes/pkg/apis/core"
@@ -40,9 +41,6 @@ import (
 
 	"minato/internal/sys/tunnel"
 )
-
-// eventTTL is how long an Event is kept. It is upstream's default.
-const eventTTL = time.Hour
 
 // core builds the resources of the core API group.
 type core struct {
@@ -118,7 +116,11 @@ func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
 		return fmt.Errorf("make the NodePort allocator: %w", err)
 	}
 	c.nodePorts = &nodePorts{allocator: ports}
-	svc, status, proxy, err := servicestore.NewREST(c.options, families[0], c.clusterIPs, ports, endpoints, pod.Pod,
+	backends, err := proxyutil.NewEndpointSliceIndexerGetter(c.informers.Discovery().V1().EndpointSlices())
+	if err != nil {
+		return err
+	}
+	svc, status, proxy, err := servicestore.NewREST(c.options, families[0], c.clusterIPs, ports, backends, pod.Pod,
 		c.transport)
 	if err != nil {
 		return err
@@ -174,8 +176,10 @@ func (c *core) addServiceAccounts(node *nodestore.NodeStorage, pod podstore.PodS
 		return err
 	}
 	const extend = serviceaccount.ExpirationExtensionSeconds * time.Second
-	accounts, err := serviceaccountstore.NewREST(c.options, c.tokens.generator, c.tokens.audiences(), 0, pod.Pod.Store,
-		secrets.Store, node.Node.Store, true, extend)
+	webhooks := c.client.AdmissionregistrationV1()
+	accounts, err := serviceaccountstore.NewREST(c.options, c.tokens.generator, c.tokens.audiences(), c.authz, 0,
+		pod.Pod.Store, secrets.Store, node.Node.Store, webhooks.ValidatingWebhookConfigurations(),
+		webhooks.MutatingWebhookConfigurations(), true, extend)
 	if err != nil {
 		return err
 	}
@@ -192,7 +196,7 @@ func (c *core) addPlain() error {
 	}
 	configMaps, err := configmapstore.NewREST(c.options)
 	add("configmaps", configMaps, err)
-	events, err := eventstore.NewREST(c.options, uint64(eventTTL.Seconds()))
+	events, err := eventstore.NewREST(c.options, uint64(c.cfg.EventTTL.Seconds()))
 	add("events", events, err)
 	limits, err := limitrangestore.NewREST(c.options)
 	add("limitranges", limits, err)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"k8s.io/apimachinery/pkg/version"
+	genericfeatures "k8s.io/apiserver/pkg/features"
 	"k8s.io/apiserver/pkg/util/compatibility"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	basecompatibility "k8s.io/component-base/compatibility"
@@ -19,6 +20,10 @@ func setFeatures() error {
 		// KEP-4858 refuses a prefix with host bits, such as 192.168.3.0/8 in loadBalancerSourceRanges. Older manifests
 		// contain such prefixes, and the data path masks them.
 		string(features.StrictIPCIDRValidation): false,
+		// etcd's adapter for clients in its own process cannot stream a list.
+		string(genericfeatures.EtcdRangeStream): false,
+		// It costs goroutines for each watch and each event, and pays only with slow conversion webhooks.
+		string(genericfeatures.ConcurrentWatchObjectDecode): false,
 	})
 	if err != nil {
 		return fmt.Errorf("set Kubernetes feature gates: %w", err)

@@ -2,6 +2,7 @@ package apiserver
 
 import (
 	"fmt"
+	"time"
 
 	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
@@ -23,6 +24,7 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	storagemigrationv1 "k8s.io/api/storagemigration/v1"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/apiserver/pkg/registry/generic"
 	genericapiserver "k8s.io/apiserver/pkg/server"
@@ -48,6 +50,7 @@ import (
 	resourcerest "k8s.io/kubernetes/pkg/registry/resource/rest"
 	schedulingrest "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 	storagerest "k8s.io/kubernetes/pkg/registry/storage/rest"
+	storagemigrationrest "k8s.io/kubernetes/pkg/registry/storagemigration/rest"
 
 	// The types of each group register themselves in legacyscheme.
 	_ "k8s.io/kubernetes/pkg/apis/admissionregistration/install"
@@ -69,6 +72,7 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/resource/install"
 	_ "k8s.io/kubernetes/pkg/apis/scheduling/install"
 	_ "k8s.io/kubernetes/pkg/apis/storage/install"
+	_ "k8s.io/kubernetes/pkg/apis/storagemigration/install"
 )
 
 // served returns all group versions of the API except custom resources. They are the stable ones that Services,
@@ -84,7 +88,7 @@ func served() *serverstorage.ResourceConfig {
 		nodev1.SchemeGroupVersion, schedulingv1.SchemeGroupVersion, storagev1.SchemeGroupVersion,
 		resourcev1.SchemeGroupVersion, // the scheduler waits for its informers
 		admissionregistrationv1.SchemeGroupVersion, certificatesv1.SchemeGroupVersion, flowcontrolv1.SchemeGroupVersion,
-		apiregistrationv1.SchemeGroupVersion,
+		apiregistrationv1.SchemeGroupVersion, storagemigrationv1.SchemeGroupVersion,
 	)
 	return c
 }
@@ -92,7 +96,7 @@ func served() *serverstorage.ResourceConfig {
 // groups builds all API groups except the core group and the one of custom resource definitions. kubectl prefers the
 // first version of a group in discovery.
 func groups(cfg *genericapiserver.Config, client kubernetes.Interface,
-	rules authorizer.RuleResolver) ([]*genericapiserver.APIGroupInfo, error) {
+	rules authorizer.RuleResolver, eventTTL time.Duration) ([]*genericapiserver.APIGroupInfo, error) {
 	authz, resources := cfg.Authorization.Authorizer, served()
 	providers := []interface {
 		GroupName() string
@@ -112,6 +116,7 @@ func groups(cfg *genericapiserver.Config, client kubernetes.Interface,
 		rbacrest.RESTStorageProvider{Authorizer: authz},
 		schedulingrest.RESTStorageProvider{},
 		storagerest.RESTStorageProvider{},
+		storagemigrationrest.RESTStorageProvider{},
 		appsrest.StorageProvider{},
 		eventsrest.RESTStorageProvider{TTL: eventTTL},
 		admissionregistrationrest.RESTStorageProvider{Authorizer: authz, DiscoveryClient: client.Discovery()},

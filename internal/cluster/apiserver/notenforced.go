@@ -31,6 +31,7 @@ var notEnforced = map[schema.GroupResource]string{
 	flowcontrolv1.Resource("prioritylevelconfigurations"): noLevels,
 
 	resourcev1.Resource("deviceclasses"):          noDevices,
+	resourcev1.Resource("devicetaintrules"):       noDevices,
 	resourcev1.Resource("resourceclaims"):         noDevices,
 	resourcev1.Resource("resourceclaimtemplates"): noDevices,
 	resourcev1.Resource("resourceslices"):         noDevices,

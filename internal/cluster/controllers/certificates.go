@@ -5,13 +5,16 @@ import (
 	"sync"
 	"time"
 
-	"k8s.io/client-go/informers/certificates/v1"
+	"k8s.io/apiserver/pkg/server/dynamiccertificates"
+	v1 "k8s.io/client-go/informers/certificates/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/certificates/approver"
 	"k8s.io/kubernetes/pkg/controller/certificates/cleaner"
+	publisher "k8s.io/kubernetes/pkg/controller/certificates/clustertrustbundlepublisher"
 	"k8s.io/kubernetes/pkg/controller/certificates/signer"
+	"k8s.io/utils/clock"
 )
 
 // certificateLifetime is the longest lifetime of a signed certificate. It is upstream's default.
@@ -42,4 +45,23 @@ func (b *builder) certificates() {
 			cleaner.NewCSRCleanerController(b.client.CertificatesV1().CertificateSigningRequests(), requests).Run(ctx, 1)
 		})
 	})
+}
+
+// podCertificates adds the controller that deletes old PodCertificateRequests, with upstream's times.
+func (b *builder) podCertificates() {
+	requests := b.inf.Certificates().V1().PodCertificateRequests()
+	needs := map[cache.SharedIndexInformer]func(any) bool{requests.Informer(): always}
+	b.addWhenNeeded("pod certificate requests", needs, func(ctx context.Context) {
+		cleaner.NewPCRCleanerController(b.client, requests, clock.RealClock{}, 15*time.Minute, 5*time.Minute).Run(ctx, 1)
+	})
+}
+
+// trustBundle adds the controller that publishes the API's CA as a ClusterTrustBundle.
+func (b *builder) trustBundle() {
+	var bundle publisher.PublisherRunner
+	ca, err := dynamiccertificates.NewStaticCAContent("root-ca", b.cfg.RootCA)
+	if err == nil {
+		bundle, err = publisher.NewGAClusterTrustBundlePublisher("kubernetes.io/kube-apiserver-serving", ca, b.client)
+	}
+	b.add("kube-apiserver-serving-clustertrustbundle-publisher", err, func(ctx context.Context) { bundle.Run(ctx) })
 }

@@ -89,6 +89,8 @@ func Run(ctx context.Context, cfg Config) error {
 	b.housekeeping(ctx)
 	b.quotas()
 	b.certificates()
+	b.podCertificates()
+	b.trustBundle()
 	b.policies()
 	b.balancerFinalizers()
 	b.nodes(ctx)
@@ -117,6 +119,7 @@ func (b *builder) run(ctx context.Context) error {
 func newBuilder(cfg Config) (*builder, error) {
 	api := rest.CopyConfig(cfg.API)
 	api.QPS, api.UserAgent = -1, "kube-controller-manager"
+	cfg.API = api
 	b := &builder{cfg: cfg, inf: late{cfg.Informers, &gate{}}, started: make(chan struct{})}
 	var err error
 	if b.client, err = kubernetes.NewForConfig(api); err != nil {

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/informers/policy"
 	"k8s.io/client-go/informers/rbac"
 	"k8s.io/client-go/informers/storage"
+	"k8s.io/client-go/informers/storagemigration"
 	"k8s.io/client-go/tools/cache"
 )
 
@@ -132,3 +133,6 @@ func (l late) Networking() networking.Interface { return networking.New(l, metav
 func (l late) Policy() policy.Interface         { return policy.New(l, metav1.NamespaceAll, nil) }
 func (l late) Rbac() rbac.Interface             { return rbac.New(l, metav1.NamespaceAll, nil) }
 func (l late) Storage() storage.Interface       { return storage.New(l, metav1.NamespaceAll, nil) }
+func (l late) Storagemigration() storagemigration.Interface {
+	return storagemigration.New(l, metav1.NamespaceAll, nil)
+}

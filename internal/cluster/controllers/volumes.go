@@ -60,8 +60,8 @@ func (b *builder) volumeControllers(ctx context.Context) {
 	claimProtection, err := pvcprotection.NewPVCProtectionController(log, claims, pods, b.client)
 	b.add("persistentvolumeclaim-protection", err, func(ctx context.Context) { claimProtection.Run(ctx, 1) })
 
-	volumeProtection := pvprotection.NewPVProtectionController(log, volumes, b.client)
-	b.add("persistentvolume-protection", nil, func(ctx context.Context) { volumeProtection.Run(ctx, 1) })
+	volumeProtection, err := pvprotection.NewPVProtectionController(log, volumes, b.client)
+	b.add("persistentvolume-protection", err, func(ctx context.Context) { volumeProtection.Run(ctx, 1) })
 
 	classProtection, err := vacprotection.NewVACProtectionController(log, b.client, claims, volumes,
 		b.inf.Storage().V1().VolumeAttributesClasses())

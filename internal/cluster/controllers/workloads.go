@@ -54,7 +54,7 @@ func (b *builder) workloads(ctx context.Context) {
 	budgets := disruption.NewDisruptionController(ctx, pods, b.inf.Policy().V1().PodDisruptionBudgets(),
 		b.inf.Core().V1().ReplicationControllers(), apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(), b.client,
 		b.mapper, b.scales, b.client.Discovery())
-	b.add("disruption", nil, budgets.Run)
+	b.add("disruption", nil, func(ctx context.Context) { budgets.Run(ctx, workers) })
 
 	b.autoscaler(ctx)
 }

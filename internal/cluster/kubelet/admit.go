@@ -54,7 +54,8 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 	if err != nil {
 		return false, err
 	}
-	result := w.admission.judge(w.pod, w.admission.admitted(), func(_ context.Context, cached bool) (*v1.Node, error) {
+	others := w.admission.admitted()
+	result := w.admission.judge(ctx, w.pod, others, func(_ context.Context, cached bool) (*v1.Node, error) {
 		if cached {
 			return node, nil
 		}
@@ -72,13 +73,13 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 	return false, nil
 }
 
-func (a *admission) judge(pod *v1.Pod, others []*v1.Pod,
+func (a *admission) judge(ctx context.Context, pod *v1.Pod, others []*v1.Pod,
 	node func(context.Context, bool) (*v1.Node, error)) lifecycle.PodAdmitResult {
 	attributes := &lifecycle.PodAdmitAttributes{Pod: pod, OtherPods: others, Operation: lifecycle.AddOperation}
 	fits := lifecycle.NewPredicateAdmitHandler(node, lifecycle.NewAdmissionFailureHandlerStub(),
 		func(*schedulerframework.NodeInfo, *lifecycle.PodAdmitAttributes) error { return nil })
 	for _, handler := range append(slices.Clone(a.handlers), fits) {
-		if result := handler.Admit(attributes); !result.Admit {
+		if result := handler.Admit(ctx, attributes); !result.Admit {
 			return result
 		}
 	}
@@ -106,7 +107,7 @@ func (a *admission) judgeResize(ctx context.Context, want *v1.Pod) (reason, mess
 		}
 	}
 	others := slices.DeleteFunc(a.admitted(), func(pod *v1.Pod) bool { return pod.UID == want.UID })
-	result := a.judge(want, others, func(context.Context, bool) (*v1.Node, error) { return node, nil })
+	result := a.judge(ctx, want, others, func(context.Context, bool) (*v1.Node, error) { return node, nil })
 	if !result.Admit {
 		return v1.PodReasonDeferred, result.Message, nil
 	}

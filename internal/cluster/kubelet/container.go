@@ -106,7 +106,7 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 		return nil, err
 	}
 	if c.Lifecycle != nil && c.Lifecycle.StopSignal != nil {
-		config.StopSignal = cri.Signal(cri.Signal_value[string(*c.Lifecycle.StopSignal)])
+		config.StopSignal = cri.Signal(cri.Signal_value["SIGNAL_"+string(*c.Lifecycle.StopSignal)])
 	}
 	for _, v := range vars {
 		config.Envs = append(config.Envs, &cri.KeyValue{Key: v.Name, Value: []byte(v.Value)})

@@ -41,4 +41,5 @@
 //	rotate.go        rotates logs
 //	recorder.go      recorder: Events
 //	tokens.go        tokens: ServiceAccount tokens
+//	certificates.go  certificates: trust bundles, and the keys of pods
 package kubelet

@@ -120,11 +120,11 @@ func (e *Evictor) registered() []evictorNode {
 func (e *Evictor) pressure() bool { return e != nil && e.manager.IsUnderDiskPressure() }
 
 // Admit refuses pods while there is DiskPressure.
-func (e *Evictor) Admit(a *lifecycle.PodAdmitAttributes) lifecycle.PodAdmitResult {
+func (e *Evictor) Admit(ctx context.Context, a *lifecycle.PodAdmitAttributes) lifecycle.PodAdmitResult {
 	if e == nil {
 		return lifecycle.PodAdmitResult{Admit: true}
 	}
-	return e.handler.Admit(a)
+	return e.handler.Admit(ctx, a)
 }
 
 // pods returns the pods of all nodes that can be evicted.

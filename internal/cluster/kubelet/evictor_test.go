@@ -172,7 +172,7 @@ func TestOfAllNodesThePodThatTakesMostOfAFullDiskIsEvicted(t *testing.T) {
 		if d.images.Load() == 0 {
 			t.Error("images that nobody uses were not removed first")
 		}
-		admitted := func() bool { return d.evictor.Admit(&lifecycle.PodAdmitAttributes{Pod: other}).Admit }
+		admitted := func() bool { return d.evictor.Admit(t.Context(), &lifecycle.PodAdmitAttributes{Pod: other}).Admit }
 		if !d.evictor.pressure() || admitted() {
 			t.Errorf("a minute later DiskPressure is %t, and a new pod is admitted: %t", d.evictor.pressure(), admitted())
 		}

@@ -177,9 +177,9 @@ func (cfg *Config) complete() error {
 func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, recorder *recorder,
 	begun time.Time) *podServices {
 	memory := *capacity.Memory()
-	tokens := newTokens(cfg.Client)
+	tokens, certificates := newTokens(cfg.Client), newCertificates(cfg.Client, cfg.NodeName, recorder)
 	volumes := volumes.Volumes{Dir: podsDir(cfg.StateDir), Token: tokens.get, Memory: memory, Client: cfg.Client,
-		Folders: cfg.Volumes}
+		Folders: cfg.Volumes, Certificates: certificates}
 	monitor := &probe.Monitor{
 		Prober: probe.Prober{Dial: cfg.Netns.DialContext, Exec: runtime.exec},
 		Event: func(c probe.Container, kind, reason, message string) {
@@ -203,7 +203,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		client: cfg.Client, runtime: runtime, disk: podDisk{runtime, volumes}, volumes: volumes, tokens: tokens,
 		configs: configs, stopper: stopper, monitor: monitor, recorder: recorder, log: cfg.Log, hostIPs: cfg.Addresses,
 		starter:  &containerStarter{runtime, images, configs, hooks, stopper, recorder, cfg.Log},
-		statuses: newStatusWriter(cfg.Client, cfg.Log),
+		statuses: newStatusWriter(cfg.Client, cfg.Log), certificates: certificates,
 	}
 }
 
@@ -257,6 +257,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	parts.Wait()
 	k.pods.running.Wait()
 	k.pods.services.monitor.Stop()
+	k.pods.services.certificates.stop()
 	return nil
 }
 

@@ -60,7 +60,7 @@ type states func(containerID string) (probe.State, bool)
 // plan decides what to do for a pod that is not being deleted (computePodActions of pkg/kubelet/kuberuntime). It is a
 // pure function: the worker handles back-off.
 func plan(pod *v1.Pod, status *kubecontainer.PodStatus, probes states) actions {
-	create, attempt, sandboxID := runtimeutil.PodSandboxChanged(pod, status)
+	create, attempt, sandboxID, _ := runtimeutil.PodSandboxChanged(pod, status)
 	a := actions{createSandbox: create, killPod: create, sandboxID: sandboxID, attempt: attempt}
 	if create {
 		planSandbox(pod, status, &a)

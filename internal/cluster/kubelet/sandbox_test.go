@@ -34,9 +34,6 @@ func TestWhatAPodWouldSilentlyNotGetIsRefusedByAnEvent(t *testing.T) {
 		"a volume of a driver": {withSource(
 			v1.VolumeSource{CSI: &v1.CSIVolumeSource{Driver: "x"}}),
 			`FailedMount: MountVolume.SetUp failed for volume "v" : csi: minato has no volumes of this kind; use persistentVolumeClaim, emptyDir, hostPath, configMap, secret, downwardAPI, projected or image`},
-		"a bundle of certificates": {withSource(
-			projection(v1.VolumeProjection{ClusterTrustBundle: &v1.ClusterTrustBundleProjection{Path: "ca"}})),
-			`FailedMount: MountVolume.SetUp failed for volume "v" : clusterTrustBundle: minato has no volumes of this kind; use configMap, secret, downwardAPI or serviceAccountToken`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

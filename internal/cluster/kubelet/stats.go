@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/klog/v2"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 
@@ -68,7 +69,7 @@ func (u *usageStats) groups(pods []*v1.Pod) (ofPods, ofContainers []usage.Group)
 
 // containerCgroup returns the cgroup of a container.
 func (u *usageStats) containerCgroup(pod *v1.Pod, c *v1.ContainerStatus) string {
-	return path.Join(u.runtime.cgroup(identify(pod)), kubecontainer.ParseContainerID(c.ContainerID).ID)
+	return path.Join(u.runtime.cgroup(identify(pod)), runtimeID(c.ContainerID))
 }
 
 // Summary returns the usage of the node and its pods from the last samples, and samples pods that have none yet. The
@@ -163,3 +164,6 @@ func diskStats(dir string) *stats.FsStats {
 		InodesFree: &fs.Ffree, Inodes: &fs.Files, InodesUsed: &inodesUsed,
 	}
 }
+
+// runtimeID returns the ID of a container without the name of the runtime.
+func runtimeID(id string) string { return kubecontainer.ParseContainerID(klog.Background(), id).ID }

@@ -175,7 +175,7 @@ func (r report) readiness(s *v1.PodStatus) {
 		started, ready := false, false
 		if running {
 			// A container that is not watched yet is the zero State.
-			state, _ := r.probes(kubecontainer.ParseContainerID(c.ContainerID).ID)
+			state, _ := r.probes(runtimeID(c.ContainerID))
 			started, ready = state.Started, state.Ready
 		}
 		c.Started = &started

@@ -46,6 +46,7 @@ func (w *worker) terminate(ctx context.Context) error {
 	w.statuses.forget(w.id.uid)
 	w.starter.images.forgetPod(w.id.uid)
 	w.tokens.forget(w.id.uid)
+	w.certificates.forget(w.id.uid)
 	return w.disk.remove(context.WithoutCancel(ctx), w.id, runtime) // quick, so it ignores the end of ctx
 }
 

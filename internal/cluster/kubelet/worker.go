@@ -52,6 +52,7 @@ type podServices struct {
 	leaving   *atomic.Bool // see Kubelet.SetLeaving
 	holds     atomic.Int32 // see Kubelet.Hold
 
+	certificates  *certificates
 	sandboxFailed atomic.Bool // see startCheck
 }
 
@@ -281,6 +282,7 @@ func (w *worker) end(ctx context.Context, runtime *kubecontainer.PodStatus, why 
 	w.watch(runtime)
 	w.report(runtime, true, why)
 	w.mounts.mounted = nil
+	w.certificates.forget(w.id.uid)
 	if eviction.PodIsEvicted(w.status) {
 		_, err := w.disk.discard(ctx, w.id.uid)
 		return err

@@ -29,4 +29,4 @@ type unfinishedCoreV1 struct {
 	pods informers.SharedInformerFactory
 }
 
-func (v unfinishedCoreV1) Pods() corev1.PodInformer { return v.pods.Core().V1().Pods() }
+func (v unfinishedCoreV1) Pods() corev1.TypedPodInformer { return v.pods.Core().V1().Pods() }

@@ -43,7 +43,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("record the scheduler's Events: %w", err)
 	}
 
-	inf := unfinished{cfg.Informers, scheduler.NewInformerFactory(client, 0)}
+	inf := unfinished{cfg.Informers, scheduler.NewInformerFactory(client, 0, nil)}
 	dynInf := dynamicinformer.NewDynamicSharedInformerFactory(dyn, 0)
 	s, err := scheduler.New(ctx, client, inf, dynInf, profile.NewRecorderFactory(broadcaster),
 		scheduler.WithKubeConfig(api))

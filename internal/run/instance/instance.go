@@ -101,6 +101,9 @@ func (i Instance) LogFile() string { return i.inState("minato.log") }
 func (i Instance) ContainerdDir() string    { return i.inState("containerd") }
 func (i Instance) ContainerdRunDir() string { return i.inRun("containerd") }
 
+// UpgradeBackup is the backup from before the first start with a minor version of Kubernetes.
+func (i Instance) UpgradeBackup(minor string) string { return i.inState("before-" + minor + ".backup") }
+
 // ImagesDir holds loaded images.
 func (i Instance) ImagesDir() string { return i.inState("images") }
 
@@ -213,6 +216,8 @@ type Config struct {
 	Nodes    []Node   `json:"nodes"`
 	Host     bool     `json:"host,omitempty"` // this machine itself is the only node, on its own network
 	Families []Family `json:"families"`       // Services that do not ask for a family get the first one
+	// Kubernetes is the minor version of the last start, such as 1.37. Releases with 1.36 leave it out.
+	Kubernetes string `json:"kubernetes,omitempty"`
 	// NodesChanged says that `minato node add` or `remove` has chosen the nodes, and no longer a flag of `minato up`.
 	NodesChanged bool `json:"nodesChanged,omitempty"`
 	// LoadBalancer holds the addresses for LoadBalancer Services while no ConfigMap defines pools. If it is empty,
@@ -233,6 +238,8 @@ type Config struct {
 	Kubeconfig   string         `json:"kubeconfig,omitempty"`   // path of a second kubeconfig
 	// CertificateLifetime is how long new certificates last; zero means two years.
 	CertificateLifetime time.Duration `json:"certificateLifetime,omitempty"`
+	// EventTTL is how long Events are kept; zero means an hour.
+	EventTTL time.Duration `json:"eventTTL,omitempty"`
 	// RegistryHosts is the absolute path of a folder like containerd's certs.d, or empty.
 	RegistryHosts string `json:"registryHosts,omitempty"`
 	// ShutdownGrace limits the grace of pods when the machine shuts down; zero means DefaultShutdownGrace.

@@ -28,7 +28,7 @@ func ServeInContainer(ctx context.Context, b Backend) error {
 		return fmt.Errorf("open the control socket: %w", err)
 	}
 	defer l.Close()
-	return serveRoutes(ctx, ownPeers{l}, b.podRoutes())
+	return serveRoutes(ctx, ownPeers{l}, withProfiles(b.podRoutes()))
 }
 
 // ownPeers closes the connections of strangers. An abstract socket has no file mode that would keep them out.

@@ -165,7 +165,7 @@ func (b Backend) ReadOnly() *http.ServeMux {
 }
 
 func (b Backend) routes() http.Handler {
-	mux := b.ReadOnly()
+	mux := withProfiles(b.ReadOnly())
 	mux.HandleFunc("GET /explain", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Explain(r.Context(), r.URL.Query().Get("dest"), q, w)
 	}))

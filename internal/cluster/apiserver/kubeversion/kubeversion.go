@@ -9,8 +9,11 @@ import (
 	"k8s.io/component-base/version"
 )
 
-// Version is the release of the k8s.io/kubernetes module in go.mod.
-const Version = "v1.36.3"
+// Version is the release of the k8s.io/kubernetes module in go.mod, and Minor is the same without its patch.
+const (
+	Minor   = "1.37"
+	Version = "v" + Minor + ".3"
+)
 
 // gitVersion is the variable that upstream's release scripts set with -ldflags -X. SetDynamicVersion alone would refuse
 // any version that differs from it.

@@ -53,6 +53,8 @@ func Scheme() *runtime.Scheme {
 func Group(scheme *runtime.Scheme, source Source) *genericapiserver.APIGroupInfo {
 	info := genericapiserver.NewDefaultAPIGroupInfo(metrics.GroupName, scheme, metav1.ParameterCodec,
 		serializer.NewCodecFactory(scheme))
+	// With v1, kubectl would pass over a metrics-server that takes the place of this version.
+	info.PrioritizedVersions = []schema.GroupVersion{v1beta1.SchemeGroupVersion}
 	info.VersionedResourcesStorageMap[v1beta1.SchemeGroupVersion.Version] = map[string]rest.Storage{
 		"nodes": storage{rest.NewDefaultTableConvertor(metrics.Resource("nodes")), "nodes", "NodeMetrics", false,
 			&metrics.NodeMetrics{}, &metrics.NodeMetricsList{}, source.nodes},

@@ -11,10 +11,12 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 )
 
 // checkLog checks that the log is not older than the database, before etcd truncates a log that seems to end in an
@@ -36,7 +38,7 @@ func checkLog(data string, log *zap.Logger) error {
 	if logged.last < saved {
 		return fmt.Errorf("the log ends with entry %d, the database has entry %d", logged.last, saved)
 	}
-	if saved == 0 && logged.last <= 1 && logged.state.Commit == 0 {
+	if saved == 0 && logged.last <= 1 && logged.state.GetCommit() == 0 {
 		// A power cut ended the first start before entry 1, which adds the only member, was committed. Nobody could be
 		// elected. Without a log etcd starts anew, and removes wal.tmp.
 		return errors.Join(os.RemoveAll(folder+".tmp"), os.Rename(folder, folder+".tmp"))
@@ -49,8 +51,7 @@ func checkLog(data string, log *zap.Logger) error {
 	return nil
 }
 
-// savedIndex returns the index of the last log entry that the database contains (schema.MetaConsistentIndexKeyName of
-// etcd).
+// savedIndex returns the index of the last log entry that the database contains.
 func savedIndex(file string) (index uint64, err error) {
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -69,11 +70,11 @@ func savedIndex(file string) (index uint64, err error) {
 		if info.Size() < tx.Size() {
 			return fmt.Errorf("the database has %d bytes instead of %d", info.Size(), tx.Size())
 		}
-		meta := tx.Bucket([]byte("meta"))
+		meta := tx.Bucket(schema.Meta.Name())
 		if meta == nil {
 			return nil
 		}
-		if v := meta.Get([]byte("consistent_index")); len(v) == 8 {
+		if v := meta.Get(schema.MetaConsistentIndexKeyName); len(v) == 8 {
 			index = binary.BigEndian.Uint64(v)
 		}
 		return nil
@@ -84,7 +85,7 @@ func savedIndex(file string) (index uint64, err error) {
 // logSummary describes etcd's write-ahead log.
 type logSummary struct {
 	last  uint64 // the index of the last entry
-	state raftpb.HardState
+	state *raftpb.HardState
 	// savedTerm is the term of the last entry that the database contains.
 	savedTerm uint64
 	// redundant is the size of the entries after the newest snapshot that the database already contains.
@@ -108,26 +109,27 @@ func scanLog(folder string, saved uint64) (sum logSummary, err error) {
 		files = append(files, fileutil.NewFileReader(file))
 	}
 	decoder, hasSnapshot := wal.NewDecoder(files...), false
+	sum.state = new(raftpb.HardState)
 	var record walpb.Record
 	for err = decoder.Decode(&record); err == nil; err = decoder.Decode(&record) {
-		switch record.Type {
+		switch record.GetType() {
 		case wal.CrcType: // links a file to the one before it
 			if crc := decoder.LastCRC(); crc != 0 && record.Validate(crc) != nil {
 				return sum, wal.ErrCRCMismatch
 			}
-			decoder.UpdateCRC(record.Crc)
+			decoder.UpdateCRC(record.GetCrc())
 		case wal.StateType:
 			sum.state = wal.MustUnmarshalState(record.Data)
 		case wal.SnapshotType:
 			var snapshot walpb.Snapshot
-			if err := snapshot.Unmarshal(record.Data); err != nil {
+			if err := proto.Unmarshal(record.Data, &snapshot); err != nil {
 				return sum, err
 			}
-			hasSnapshot, sum.last, sum.redundant = true, max(sum.last, snapshot.Index), 0
+			hasSnapshot, sum.last, sum.redundant = true, max(sum.last, snapshot.GetIndex()), 0
 		case wal.EntryType:
 			entry := wal.MustUnmarshalEntry(record.Data)
-			if sum.last = entry.Index; entry.Index <= saved {
-				sum.savedTerm = entry.Term
+			if sum.last = entry.GetIndex(); entry.GetIndex() <= saved {
+				sum.savedTerm = entry.GetTerm()
 				sum.redundant += len(entry.Data)
 			}
 		}

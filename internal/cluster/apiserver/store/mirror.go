@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
+	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -146,10 +147,10 @@ func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int
 func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	event := &clientv3.Event{Type: mvccpb.PUT, Kv: next, PrevKv: old}
+	event := &clientv3.Event{Type: mvccpb.Event_PUT, Kv: next, PrevKv: old}
 	switch {
 	case next == nil:
-		event.Type, event.Kv = mvccpb.DELETE, &mvccpb.KeyValue{}
+		event.Type, event.Kv = mvccpb.Event_DELETE, &mvccpb.KeyValue{}
 	case old == nil:
 		next.CreateRevision, next.Version = revision, 1
 	default:
@@ -166,7 +167,7 @@ func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) 
 	m.wakeWatches()
 }
 
-func eventSize(e *clientv3.Event) int { return e.Kv.Size() + e.PrevKv.Size() }
+func eventSize(e *clientv3.Event) int { return proto.Size(e.Kv) + proto.Size(e.PrevKv) }
 
 func set(values map[string]*mvccpb.KeyValue, key string, kv *mvccpb.KeyValue) {
 	if kv == nil {

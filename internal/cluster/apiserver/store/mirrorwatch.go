@@ -4,6 +4,7 @@ import (
 	"context"
 	"sort"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -58,7 +59,7 @@ type mirrorWatch struct {
 func (m *Mirror) next(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	answer.Header.Revision = m.revision
+	answer.Header = &etcdserverpb.ResponseHeader{Revision: m.revision}
 	if w.revision < m.oldest {
 		answer.Canceled, answer.CompactRevision = true, m.oldest
 		return answer, nil

@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
 
 	"minato/internal/sys/atomicfile"
 	"minato/internal/sys/wake"
@@ -83,7 +84,7 @@ func (m *meter) count(ops []*etcdserverpb.RequestOp) {
 		if op.GetRequestRange() != nil {
 			continue
 		}
-		m.written.Add(int64(op.Size()))
+		m.written.Add(int64(proto.Size(op)))
 		if op.GetRequestDeleteRange() != nil {
 			m.freed.Store(true)
 		}

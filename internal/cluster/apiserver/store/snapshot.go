@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
+	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
@@ -35,9 +36,10 @@ func writeSnapshot(data string, saved uint64, logged logSummary, log *zap.Logger
 	for _, m := range members {
 		voters.Voters = append(voters.Voters, uint64(m.ID))
 	}
-	err = snap.New(log, dir).SaveSnap(raftpb.Snapshot{
+	// Only etcd 3.6 reads this file, after a return to an earlier release.
+	err = snap.New(log, dir).SaveSnap(&raftpb.Snapshot{
 		Data:     etcdserver.GetMembershipInfoInV2Format(log, membership.NewClusterFromMembers(log, 0, members)),
-		Metadata: raftpb.SnapshotMetadata{Index: saved, Term: logged.savedTerm, ConfState: voters},
+		Metadata: &raftpb.SnapshotMetadata{Index: &saved, Term: &logged.savedTerm, ConfState: &voters},
 	})
 	if err != nil {
 		return err
@@ -46,9 +48,9 @@ func writeSnapshot(data string, saved uint64, logged logSummary, log *zap.Logger
 		return err
 	}
 	folder := filepath.Join(data, "member", "wal")
-	record := walpb.Snapshot{Index: saved, Term: logged.savedTerm, ConfState: &voters}
+	record := &walpb.Snapshot{Index: &saved, Term: &logged.savedTerm, ConfState: &voters}
 	// etcd ignores a snapshot beyond the commit index, which it writes lazily. An entry in the database is committed.
-	logged.state.Commit = max(logged.state.Commit, saved)
+	logged.state.Commit = new(max(logged.state.GetCommit(), saved))
 	err = appendSnapshot(folder, record, logged.state, log)
 	if errors.Is(err, io.ErrUnexpectedEOF) && wal.Repair(log, folder) { // as etcd does with an unfinished write
 		err = appendSnapshot(folder, record, logged.state, log)
@@ -65,7 +67,7 @@ func syncedMembers(file string) (members []*membership.Member, err error) {
 	}
 	defer db.Close()
 	err = db.View(func(tx *bolt.Tx) error {
-		bucket := tx.Bucket([]byte("members"))
+		bucket := tx.Bucket(schema.Members.Name())
 		if bucket == nil {
 			return nil
 		}
@@ -82,7 +84,7 @@ func syncedMembers(file string) (members []*membership.Member, err error) {
 }
 
 // appendSnapshot adds the state and the record of a snapshot to the log, and syncs it.
-func appendSnapshot(folder string, record walpb.Snapshot, state raftpb.HardState, log *zap.Logger) error {
+func appendSnapshot(folder string, record *walpb.Snapshot, state *raftpb.HardState, log *zap.Logger) error {
 	w, err := wal.Open(log, folder, record)
 	if err != nil {
 		return err

@@ -25,7 +25,7 @@ func loadedEntries(t *testing.T, member string) int {
 	if s, err := snap.New(nil, filepath.Join(member, "snap")).LoadNewestAvailable(records); err == nil {
 		from = walpb.Snapshot{Index: s.Metadata.Index, Term: s.Metadata.Term}
 	}
-	w, err := wal.OpenForRead(nil, filepath.Join(member, "wal"), from)
+	w, err := wal.OpenForRead(nil, filepath.Join(member, "wal"), &from)
 	must(t, err)
 	defer w.Close()
 	_, _, entries, err := w.ReadAll()
@@ -62,11 +62,11 @@ func TestAStartLoadsOnlyTheEntriesThatTheDatabaseLacks(t *testing.T) {
 	s.Stop()
 	must(t, os.WriteFile(newest("snap/db"), database, 0o600))
 	// etcd does not sync the commit index, so the one in the log can be older than the database.
-	log, err := wal.Open(zap.NewNop(), filepath.Join(member, "wal"), walpb.Snapshot{})
+	log, err := wal.Open(zap.NewNop(), filepath.Join(member, "wal"), &walpb.Snapshot{})
 	must(t, err)
 	_, state, _, err := log.ReadAll()
 	must(t, err)
-	state.Commit -= unsaved + 1
+	*state.Commit -= unsaved + 1
 	must(t, errors.Join(log.Save(state, nil), log.Close()))
 
 	check := func(when string) {

@@ -10,8 +10,10 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 
+	"go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
@@ -157,7 +159,12 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	}
 }
 
+// keepFormat makes etcd announce the version that the first releases have. etcd raises the version of its files to that
+// of its oldest member, and has no setting for it. See docs/design/decisions/0013-store-format.md.
+var keepFormat = sync.OnceFunc(func() { version.Version = version.V3_6.String() })
+
 func etcdConfig(cfg Config, f *failure) *embed.Config {
+	keepFormat()
 	c := embed.NewConfig()
 	c.Name = "minato"
 	c.Dir = filepath.Join(cfg.Dir, "data")

@@ -40,23 +40,28 @@ type History struct {
 
 // New finds the history of a cache. It fails if a new version of upstream has other fields.
 func New(c *cacher.Cacher) (*History, error) {
-	cache := reflect.ValueOf(c).Elem().FieldByName("watchCache")
-	if !pointsToStruct(cache) {
-		return nil, errors.New("upstream's Cacher has no field watchCache")
-	}
-	cache = cache.Elem()
-	ring := cache.FieldByName("cache")
+	cache := follow(reflect.ValueOf(c).Elem(), "watchCache")
+	history := follow(cache, "history")
+	ring := history.FieldByName("cache")
 	if ring.Kind() != reflect.Slice || !pointsToStruct(reflect.Zero(ring.Type().Elem())) {
-		return nil, errors.New("upstream's watchCache has no ring of events")
+		return nil, errors.New("upstream's Cacher has no ring of events at watchCache.history.cache")
 	}
 	h := &History{cacher: c, ring: reflect.NewAt(ring.Type(), ring.Addr().UnsafePointer()).Elem()}
 	event := reflect.New(ring.Type().Elem().Elem()).Elem()
-	return h, errors.Join(find(cache, "RWMutex", &h.lock), find(cache, "capacity", &h.capacity),
-		find(cache, "lowerBoundCapacity", &h.least), find(cache, "startIndex", &h.start),
-		find(cache, "endIndex", &h.end), find(cache, "removedEventSinceRelist", &h.removed),
-		find(cache, "eventFreshDuration", &h.fresh),
+	return h, errors.Join(find(cache, "RWMutex", &h.lock), find(history, "capacity", &h.capacity),
+		find(history, "lowerBoundCapacity", &h.least), find(history, "startIndex", &h.start),
+		find(history, "endIndex", &h.end), find(history, "removedEventSinceRelist", &h.removed),
+		find(history, "eventFreshDuration", &h.fresh),
 		find(event, "Object", new(*runtime.Object)), find(event, "PrevObject", new(*runtime.Object)),
 		find(event, "RecordTime", new(*time.Time)), find(event, "ResourceVersion", new(*uint64)))
+}
+
+// follow returns the struct that a field points to, or an empty one.
+func follow(of reflect.Value, name string) reflect.Value {
+	if field := of.FieldByName(name); pointsToStruct(field) && !field.IsNil() {
+		return field.Elem()
+	}
+	return reflect.ValueOf(struct{}{})
 }
 
 func pointsToStruct(v reflect.Value) bool {

@@ -21,6 +21,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
@@ -32,7 +33,6 @@ import (
 	corev1 "k8s.io/kubernetes/pkg/apis/core/v1"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
 	kubetypes "k8s.io/kubernetes/pkg/kubelet/types"
-	"k8s.io/kubernetes/pkg/util/hash"
 )
 
 // longest is the maximum size of a file, in bytes.
@@ -115,7 +115,15 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 	case pod.Name == "":
 		return nil, errors.New("the pod needs a name")
 	}
-	mark(pod, file, node)
+	var written unstructured.Unstructured // without its layout, and the order of its keys
+	if err := written.UnmarshalJSON(json); err != nil {
+		return nil, err
+	}
+	if json, err = written.MarshalJSON(); err != nil {
+		return nil, err
+	}
+	mark(pod, json, file, node)
+	podutil.DefaultPodLevelResources(pod)
 	options := podutil.GetValidationOptionsFromPodSpecAndMeta(&pod.Spec, nil, &pod.ObjectMeta, nil)
 	if errs := validation.ValidatePodCreate(pod, options); len(errs) > 0 {
 		return nil, errs.ToAggregate()
@@ -131,11 +139,11 @@ func decode(data []byte, file, node string) (*v1.Pod, error) {
 }
 
 // mark turns the pod into a static pod of this node (applyDefaults of pkg/kubelet/config).
-func mark(pod *api.Pod, file, node string) {
+func mark(pod *api.Pod, json []byte, file, node string) {
 	if pod.UID == "" {
 		h := fnv.New128a()
-		hash.DeepHashObject(h, pod) // it resets h
-		fmt.Fprintf(h, "host:%sfile:%s", node, file)
+		// Upstream hashes the struct, whose new fields would replace the pod in every upgrade.
+		fmt.Fprintf(h, "%shost:%sfile:%s", json, node, file)
 		pod.UID = types.UID(hex.EncodeToString(h.Sum(nil)))
 	}
 	pod.Name += "-" + strings.ToLower(node)

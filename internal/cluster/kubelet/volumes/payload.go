@@ -31,7 +31,7 @@ func (v Volumes) payload(pod *v1.Pod, spec *v1.Volume, src env.Sources) (files, 
 	case spec.DownwardAPI != nil:
 		return downwardFiles(pod, src, spec.DownwardAPI.Items, spec.DownwardAPI.DefaultMode)
 	case spec.Projected != nil:
-		return v.projected(pod, src, spec.Projected)
+		return v.projected(pod, src, spec)
 	}
 	return nil, unsupported(spec.VolumeSource,
 		"persistentVolumeClaim, emptyDir, hostPath, configMap, secret, downwardAPI, projected or image")
@@ -46,7 +46,7 @@ func configMapFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToP
 		}
 		object = &v1.ConfigMap{}
 	}
-	return configmap.MakePayload(items, object, mode, isTrue(optional))
+	return configmap.MakePayload(items, object, mode, nil, isTrue(optional))
 }
 
 func secretFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToPath, mode *int32,
@@ -58,7 +58,7 @@ func secretFiles(pod *v1.Pod, src env.Sources, name string, items []v1.KeyToPath
 		}
 		object = &v1.Secret{}
 	}
-	return secret.MakePayload(items, object, mode, isTrue(optional))
+	return secret.MakePayload(items, object, mode, nil, isTrue(optional))
 }
 
 func downwardFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFile, defaultMode *int32) (files, error) {
@@ -91,12 +91,13 @@ func downwardFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFil
 
 // projected joins the files of all sources. If two sources have the same file, the later one wins
 // (pkg/volume/projected).
-func (v Volumes) projected(pod *v1.Pod, src env.Sources, spec *v1.ProjectedVolumeSource) (files, error) {
+func (v Volumes) projected(pod *v1.Pod, src env.Sources, volume *v1.Volume) (files, error) {
+	spec := volume.Projected
 	if spec.DefaultMode == nil {
 		return nil, fmt.Errorf("no defaultMode used, not even the default value for it")
 	}
 	result := make(files)
-	for _, source := range spec.Sources {
+	for i, source := range spec.Sources {
 		var part files
 		var err error
 		switch {
@@ -110,8 +111,12 @@ func (v Volumes) projected(pod *v1.Pod, src env.Sources, spec *v1.ProjectedVolum
 			part, err = downwardFiles(pod, src, source.DownwardAPI.Items, spec.DefaultMode)
 		case source.ServiceAccountToken != nil:
 			part, err = v.tokenFile(pod, source.ServiceAccountToken, *spec.DefaultMode)
+		case source.ClusterTrustBundle != nil:
+			part, err = v.anchorFile(pod, source.ClusterTrustBundle, *spec.DefaultMode)
+		case source.PodCertificate != nil:
+			part, err = v.credentialFiles(pod, volume, i)
 		default:
-			err = unsupported(source, "configMap, secret, downwardAPI or serviceAccountToken")
+			err = unsupported(source, "configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate")
 		}
 		if err != nil {
 			return nil, err
@@ -121,13 +126,18 @@ func (v Volumes) projected(pod *v1.Pod, src env.Sources, spec *v1.ProjectedVolum
 	return result, nil
 }
 
-// tokenFile returns a file with a token that is bound to the pod. If all containers run as the same user, only that
-// user may read the file. The group of fsGroup gets access later, when the owner of the volume is changed.
-func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, mode int32) (files, error) {
+// privateFile returns a file that only the user of the containers may read, if all run as the same one. The group of
+// fsGroup gets access later, when the owner of the volume is changed.
+func privateFile(pod *v1.Pod, content []byte, mode int32) volumeutil.FileProjection {
 	user := volumeutil.FsUserFrom(pod)
 	if user != nil || pod.Spec.SecurityContext != nil && pod.Spec.SecurityContext.FSGroup != nil {
 		mode = 0o600
 	}
+	return volumeutil.FileProjection{Data: content, Mode: mode, FsUser: user}
+}
+
+// tokenFile returns a file with a token that is bound to the pod.
+func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, mode int32) (files, error) {
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		ExpirationSeconds: spec.ExpirationSeconds,
 		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: pod.Name,
@@ -140,7 +150,7 @@ func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, 
 	if err != nil {
 		return nil, err
 	}
-	return files{spec.Path: {Data: []byte(token.Status.Token), Mode: mode, FsUser: user}}, nil
+	return files{spec.Path: privateFile(pod, []byte(token.Status.Token), mode)}, nil
 }
 
 func isTrue(b *bool) bool { return b != nil && *b }

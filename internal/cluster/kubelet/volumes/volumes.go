@@ -43,9 +43,10 @@ type Token func(namespace, serviceAccount string,
 
 // Volumes creates volumes below Dir/POD-UID/volumes. Its methods are safe for concurrent use for different pods.
 type Volumes struct {
-	Dir    string
-	Token  Token
-	Memory resource.Quantity // memory of the node, which limits volumes in memory
+	Dir          string
+	Token        Token
+	Certificates Certificates
+	Memory       resource.Quantity // memory of the node, which limits volumes in memory
 
 	Client  kubernetes.Interface // for claims and their volumes
 	Folders folders.Dir          // of the volumes that minato has provisioned

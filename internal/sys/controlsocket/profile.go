@@ -1,0 +1,25 @@
+package controlsocket
+
+import (
+	"fmt"
+	"net/http"
+	"runtime"
+	"runtime/pprof"
+	"strconv"
+)
+
+// withProfiles adds Go's profiles, such as /profile/heap and /profile/goroutine; ?debug=1 selects text. They stay out
+// of ReadOnly, because each request costs a collection.
+func withProfiles(mux *http.ServeMux) *http.ServeMux {
+	mux.HandleFunc("GET /profile/{name}", func(w http.ResponseWriter, r *http.Request) {
+		profile := pprof.Lookup(r.PathValue("name"))
+		if profile == nil {
+			fail(w, fmt.Errorf("there is no profile %q; try heap or goroutine: %w", r.PathValue("name"), ErrNotFound))
+			return
+		}
+		runtime.GC()                                         // the heap profile is that of the last collection
+		debug, _ := strconv.Atoi(r.URL.Query().Get("debug")) // absent: 0
+		_ = profile.WriteTo(w, debug)                        // an error means that the client has gone
+	})
+	return mux
+}

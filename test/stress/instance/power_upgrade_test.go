@@ -1,0 +1,56 @@
+//go:build linux
+
+package instance
+
+import (
+	"math/rand/v2"
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"minato/test/world"
+)
+
+// `make test-upgrade` builds the previous release and sets MINATO_PREVIOUS. Each start of that release makes the next
+// one of this release a first start again.
+func TestPowerCutsInTheFirstStartAfterThePreviousRelease(t *testing.T) {
+	previous := os.Getenv("MINATO_PREVIOUS")
+	if previous == "" {
+		t.Skip("needs MINATO_PREVIOUS, the program of the previous release")
+	}
+	t.Logf("-seed %d", *seed)
+	random := rand.New(rand.NewPCG(*seed, 0))
+	p := &powerTest{Machine: world.NewMachine(t), t: t, objects: map[string]string{}}
+	current := p.Minato
+	use := func(program string) time.Duration {
+		began := time.Now()
+		p.Minato = program
+		if r := p.Up(upFlags...); r.Err != nil {
+			t.Fatalf("%s up: %v\n%s", program, r.Err, r.Output())
+		}
+		took := time.Since(began)
+		p.connect()
+		p.checkObjects()
+		p.writeObjects(t.Context())
+		p.Kill(t) // so the other release gets a log that it has to replay
+		return took
+	}
+	use(previous)
+	took := use(current)
+	for cut := range *cuts {
+		use(previous)
+		p.Must(t, "sync", "--file-system", p.StateDir) // the first releases leave some files to the kernel
+		p.Minato = current
+		var starting sync.WaitGroup
+		starting.Go(func() { p.Up(upFlags...) })
+		time.Sleep(time.Duration((float64(cut) + random.Float64()) / float64(*cuts) * float64(took)))
+		p.Cut(t)
+		starting.Wait()
+		p.Boot(t)
+		use(current)
+	}
+	if want := 200 * (1 + *cuts); len(p.objects) != want {
+		t.Errorf("%d of %d objects were written", len(p.objects), want)
+	}
+}
