@@ -75,7 +75,7 @@ func startWorkloads(b *testing.B, w *world.World) (agent, dns, ingress program) 
 	apply(b, w, "---\n{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: "+podClass+"}, spec: {controller: "+
 		"example.com/pods}}")
 	return start("agent", "--components=proxy", "--node-name=node1"), start("dns"),
-		start("ingress", "--ingress-class", podClass)
+		start("ingress", "--ingress-class", podClass, "--take-over-class", podClass)
 }
 
 func (p program) status(b *testing.B) (status procfs.ProcStatus, files int) {

@@ -4,7 +4,11 @@ import (
 	"context"
 
 	apiextensions "k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset/typed/apiextensions/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/resourceversion"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/kubernetes/pkg/controller/garbagecollector"
 	migrator "k8s.io/kubernetes/pkg/controller/storageversionmigrator"
@@ -20,10 +24,38 @@ func (b *builder) migrations(graph *garbagecollector.GraphBuilder) {
 		all := b.inf.Storagemigration().V1().StorageVersionMigrations()
 		objects, err := dynamic.NewForConfig(b.cfg.API)
 		b.add(name, err, migrator.NewSVMController(ctx, b.client, objects, all, name, b.mapper, graph).Run)
-		b.add(name, nil,
-			migrator.NewResourceVersionController(ctx, b.client, b.client.Discovery(), b.metadata, all, b.mapper).Run)
+		b.add(name, nil, migrator.NewResourceVersionController(ctx, b.client, b.client.Discovery(),
+			newestWrites{b.metadata}, all, b.mapper).Run)
 		definitions, err := apiextensions.NewForConfig(b.cfg.API)
 		b.add(name, err,
 			migrator.NewCustomResourceController(ctx, b.client, all, definitions.CustomResourceDefinitions()).Run)
 	})
+}
+
+// newestWrites gives each list the version of the newest object of its kind. A migration waits until an informer has
+// reached that version. Without a watch cache there are no bookmarks, so it would never reach the store's own.
+type newestWrites struct{ metadata.Interface }
+
+func (n newestWrites) Resource(kind schema.GroupVersionResource) metadata.Getter {
+	return newestWrite{n.Interface.Resource(kind)}
+}
+
+type newestWrite struct{ metadata.Getter }
+
+func (n newestWrite) Namespace(string) metadata.ResourceInterface { return n }
+
+func (n newestWrite) List(ctx context.Context, _ metav1.ListOptions) (*metav1.PartialObjectMetadataList, error) {
+	all, err := n.Getter.List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	all.ResourceVersion = "1"
+	for _, o := range all.Items {
+		if order, err := resourceversion.CompareResourceVersion(o.ResourceVersion, all.ResourceVersion); err != nil {
+			return nil, err
+		} else if order > 0 {
+			all.ResourceVersion = o.ResourceVersion
+		}
+	}
+	return all, nil
 }
