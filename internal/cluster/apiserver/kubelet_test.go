@@ -15,6 +15,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
@@ -139,19 +140,23 @@ func TestProxiesReachPods(t *testing.T) {
 	svc.Spec.Selector = nil
 	create(t, client, svc)
 	pod := &corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "p"} // upstream proxies to pods only
-	//lint:ignore SA1019 upstream's services/proxy reads Endpoints
-	endpoints := &corev1.Endpoints{Subsets: []corev1.EndpointSubset{{
-		Addresses: []corev1.EndpointAddress{{IP: podAddr, TargetRef: pod}}, Ports: []corev1.EndpointPort{{Port: 80}}}}}
-	endpoints.Name = "web"
-	if _, err := client.CoreV1().Endpoints("default").Create(t.Context(), endpoints, metav1.CreateOptions{}); err != nil {
+	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4,
+		Ports: []discoveryv1.EndpointPort{{Port: new(int32(80))}},
+		Endpoints: []discoveryv1.Endpoint{{Addresses: []string{podAddr}, TargetRef: pod,
+			Conditions: discoveryv1.EndpointConditions{Ready: new(true)}}}}
+	slice.Name, slice.Labels = "web", map[string]string{discoveryv1.LabelServiceName: "web"}
+	if _, err := client.DiscoveryV1().EndpointSlices("default").Create(t.Context(), slice, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	for _, what := range []string{"pods/p:80", "services/web:80"} {
-		got, err := client.CoreV1().RESTClient().Get().AbsPath("/api/v1/namespaces/default/" + what +
-			"/proxy/page").DoRaw(t.Context())
-		if err != nil || string(got) != "web /page" {
-			t.Errorf("%s: got %q, %v", what, got, err)
-		}
+		apiservertest.Eventually(t, func(ctx context.Context) string { // the API has its slices from an informer
+			got, err := client.CoreV1().RESTClient().Get().AbsPath("/api/v1/namespaces/default/" + what +
+				"/proxy/page").DoRaw(ctx)
+			if err != nil || string(got) != "web /page" {
+				return fmt.Sprintf("%s: got %q, %v", what, got, err)
+			}
+			return ""
+		})
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/cluster/apiserver/apiservertest"
@@ -83,9 +84,8 @@ func TestAClaimHasAFolderFromItsFirstPodUntilItIsDeleted(t *testing.T) {
 	}
 
 	// A larger size only changes the objects.
-	claim.Spec.Resources.Requests["storage"] = resource.MustParse("2Gi")
-	if _, err := client.CoreV1().PersistentVolumeClaims("default").Update(t.Context(), claim,
-		metav1.UpdateOptions{}); err != nil {
+	if _, err := client.CoreV1().PersistentVolumeClaims("default").Patch(t.Context(), "data", types.MergePatchType,
+		[]byte(`{"spec":{"resources":{"requests":{"storage":"2Gi"}}}}`), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	apiservertest.Eventually(t, func(context.Context) string {

@@ -146,7 +146,7 @@ func TestAHostPortIsGivenOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	node := roomyNode()
-	got := a.judge(port("second"), []*v1.Pod{port("first")},
+	got := a.judge(t.Context(), port("second"), []*v1.Pod{port("first")},
 		func(context.Context, bool) (*v1.Node, error) { return node, nil })
 	if got.Admit || got.Reason != "NodePorts" {
 		t.Errorf("got %+v", got)
