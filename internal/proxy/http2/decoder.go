@@ -19,7 +19,7 @@ type decoder struct {
 
 func (d *decoder) init() {
 	d.hpack = hpack.NewDecoder(headerTable, d.add)
-	d.hpack.SetMaxStringLength(message.MaxRequestHead)
+	d.hpack.SetMaxStringLength(maxBlock)
 }
 
 func (d *decoder) add(f hpack.HeaderField) {

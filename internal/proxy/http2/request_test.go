@@ -76,7 +76,8 @@ func TestALargeHeaderGetsError431(t *testing.T) {
 	for _, test := range []struct {
 		fields, size int
 		want         string
-	}{{1000, 0, served(1)}, {1001, 0, refused}, {11, 3000, served(1)}, {13, 3000, refused}, {5000, 3000, refused}} {
+	}{{1000, 0, served(1)}, {1001, 0, refused}, {11, 3000, served(1)}, {13, 3000, refused}, {5000, 3000, refused},
+		{1, 70_000, refused}} {
 		connected(t, func(c *client) {
 			c.get(1, "/", slices.Repeat([]string{"a=" + strings.Repeat("b", test.size)}, test.fields)...)
 			c.get(3, "/")
