@@ -37,7 +37,10 @@ func kubectlCommand(o *options) *cobra.Command {
 			if err != nil {
 				return client.UsageError(err)
 			}
-			if !named {
+			chosen := slices.ContainsFunc(args, func(a string) bool {
+				return strings.HasPrefix(a, "--context") || strings.HasPrefix(a, "--kubeconfig")
+			})
+			if !named && !chosen {
 				o.NoteOthers(os.Stderr)
 			}
 			if readable(inst.Kubeconfig()) {
@@ -48,9 +51,7 @@ func kubectlCommand(o *options) *cobra.Command {
 					return err
 				}
 				os.Setenv("KUBECONFIG", list)
-			} else if !slices.ContainsFunc(args, func(a string) bool {
-				return strings.HasPrefix(a, "--context") || strings.HasPrefix(a, "--kubeconfig")
-			}) {
+			} else if !chosen {
 				args = append([]string{"--context=" + inst.KubeContext()}, args...) // the user's kubeconfig contains this context
 			}
 			if code := kubectl.Main(args); code != 0 {
