@@ -15,6 +15,7 @@ import (
 	"minato/internal/run/backup"
 	"minato/internal/run/container"
 	"minato/internal/run/instance"
+	"minato/internal/sys/atomicfile"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/text/plural"
 )
@@ -75,7 +76,7 @@ func writeBackup(ctx context.Context, inst instance.Instance, file string) (obje
 		}
 		objects++
 	}
-	return objects, head, errors.Join(f.Sync(), os.Rename(file+".new", file))
+	return objects, head, atomicfile.Commit(f, file)
 }
 
 func restoreCommand(o *options) *cobra.Command {

@@ -154,6 +154,8 @@ func detachCommand(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 // detachLimit ends a background start that does not even notice its own, shorter limits.
 const detachLimit = 30 * time.Minute
 
+var errStopped = errors.New("the start was stopped from outside, as by `minato down`")
+
 // awaitStart copies the progress of a background process from the pipe r until the process is ready or has failed.
 func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Duration, stderr io.Writer) error {
 	if err := r.SetReadDeadline(time.Now().Add(limit)); err != nil {
@@ -178,9 +180,11 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Durat
 		return cmd.Process.Release()
 	}
 	err = progress.Limit("the background process to end", time.Minute, cmd.Wait)
-	switch {
+	switch exit, exited := errors.AsType[*exec.ExitError](err); {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
+	case exited && client.BySignal(exit.ExitCode()):
+		return errStopped
 	case !ended:
 		return fmt.Errorf("the instance ended before it was ready: %w", err)
 	}

@@ -1,12 +1,16 @@
 package cli
 
 import (
+	"errors"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"minato/internal/run/instance"
 )
 
 func TestBackgroundStartThatHangsIsEnded(t *testing.T) {
@@ -26,6 +30,29 @@ func TestBackgroundStartThatHangsIsEnded(t *testing.T) {
 	}
 	if cmd.Wait() == nil {
 		t.Error("the process was not killed")
+	}
+}
+
+func TestTheFormerProgramDoesNotUndoAnotherCommand(t *testing.T) {
+	inst := instance.Instance{Name: "lab", StateDir: filepath.Join(t.TempDir(), "state"), RunDir: t.TempDir()}
+	old := &predecessor{inst: inst, pid: os.Getppid()}
+	startWith := func(script string) error {
+		return old.restartAfter(t.Context(), detachCommand(t.Context(), inst, exec.Command("sh", "-c", script), io.Discard),
+			io.Discard)
+	}
+	if err := startWith("exit 143"); !errors.Is(err, errStopped) {
+		t.Errorf("after SIGTERM: %v", err)
+	}
+	unlock, err := inst.Lock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unlock()
+	if err := startWith("exit 1"); !errors.Is(err, instance.ErrRunning) {
+		t.Errorf("beside a third process: %v", err)
+	}
+	if _, saved, err := inst.Load(); saved || err != nil {
+		t.Errorf("the former settings were saved: %v", err)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"minato/internal/cli/client"
 	"minato/internal/cluster/apiserver/kubeversion"
@@ -23,14 +24,24 @@ func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Con
 		return nil, err
 	}
 	if exists && saved.Kubernetes != kubeversion.Minor && (o.Replace || !client.Running(inst)) {
-		file := inst.UpgradeBackup(kubeversion.Minor)
-		fmt.Fprintf(o.Progress, "minato: saving %s before the first start with Kubernetes %s\n", file, kubeversion.Minor)
-		if _, _, err := writeBackup(ctx, inst, file); err != nil {
+		if err := backUpOnce(ctx, inst, o.Progress); err != nil {
 			return nil, fmt.Errorf("the cluster was not upgraded, because its backup has failed: %w", err)
 		}
 	}
 	cfg.Kubernetes = kubeversion.Minor
 	return run.Up(ctx, inst, cfg, o)
+}
+
+// backUpOnce keeps the backup of an earlier attempt, which may have damaged the cluster.
+func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer) error {
+	file := inst.UpgradeBackup(kubeversion.Minor)
+	if info, err := os.Stat(file); err == nil {
+		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, info.ModTime().Format(time.DateTime))
+		return nil
+	}
+	fmt.Fprintf(progress, "minato: saving %s before the first start with Kubernetes %s\n", file, kubeversion.Minor)
+	_, _, err := writeBackup(ctx, inst, file)
+	return err
 }
 
 // predecessor is the process that `up --replace` takes over from. It ends even if its successor fails.
@@ -44,8 +55,9 @@ type predecessor struct {
 
 // findPredecessor returns nil if the instance does not run, or could not be started again.
 func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
+	running := client.Running(inst) // first, because the number of a holder that has ended may be a stranger's
 	pid, err := inst.Holder()
-	if err != nil || !client.Running(inst) {
+	if err != nil || !running {
 		return nil
 	}
 	p := &predecessor{inst: inst, pid: pid}
@@ -69,24 +81,41 @@ func (p *predecessor) restartAfter(ctx context.Context, failure error, stderr io
 		return failure
 	}
 	defer p.program.Close()
-	if failure == nil || ctx.Err() != nil || readyIn(p.inst, p.pid) {
+	if failure == nil || ctx.Err() != nil || errors.Is(failure, errStopped) || readyIn(p.inst, p.pid) {
 		return failure
 	}
 	fmt.Fprintln(stderr, "minato: the start has failed; going back to the former program and its settings")
 	if err := p.restart(ctx, stderr); err != nil {
-		return fmt.Errorf("%w; the former program has failed too, and pods continue to run: %w", failure, err)
+		return fmt.Errorf("%w; going back has failed too, and pods continue to run: %w", failure, err)
 	}
 	return fmt.Errorf("%w; the former program runs the cluster again, in the background", failure)
 }
 
 func (p *predecessor) restart(ctx context.Context, stderr io.Writer) error {
-	link := filepath.Join(p.inst.RunDir, "minato") // gives the process its name
-	_ = os.Remove(link)                            // an error shows in Symlink
-	defer os.Remove(link)
-	err := errors.Join(p.inst.MakeDirs(), p.inst.Save(p.saved),
-		os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.program.Fd()), link))
+	if err := p.restoreSettings(); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(p.inst.RunDir, "former")
 	if err != nil {
 		return err
 	}
+	defer os.RemoveAll(dir)
+	link := filepath.Join(dir, "minato") // gives the process its name
+	if err := os.Symlink(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.program.Fd()), link); err != nil {
+		return err
+	}
 	return p.launch.replace(ctx, p.inst, link, stderr)
+}
+
+// restoreSettings fails if a third process has taken the instance meanwhile.
+func (p *predecessor) restoreSettings() error {
+	if err := p.inst.MakeDirs(); err != nil {
+		return err
+	}
+	if unlock, err := p.inst.Lock(); err == nil {
+		defer unlock()
+	} else if holder, _ := p.inst.Holder(); holder != p.pid {
+		return err
+	}
+	return p.inst.Save(p.saved)
 }

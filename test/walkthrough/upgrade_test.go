@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"minato/internal/cluster/apiserver/kubeversion"
+	"minato/internal/run/instance"
 	"minato/test/world"
 )
 
@@ -171,10 +172,17 @@ func TestAnUpgradeThatFailsLeavesARunningCluster(t *testing.T) {
 	w.Must(t, "rm", former) // as a package manager does
 	w.Minato = current
 	w.Kubectl(t, "create", "configmap", "kept")
+	inst, err := instance.New(w.Name, w.StateDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Must(t, "ln", "-sf", current, instance.ProgramLink(inst)) // as under systemd
 	failToReplace(t, w, former+" (deleted)")
+	w.Must(t, "test", "-L", instance.ProgramLink(inst))
 
 	// The state says that the last start had an earlier Kubernetes, and the disk has no room for the backup.
-	w.Must(t, "sed", "-i", `/"kubernetes":/d`, filepath.Join(w.StateDir, "instance.json"))
+	goBack := func() { w.Must(t, "sed", "-i", `/"kubernetes":/d`, filepath.Join(w.StateDir, "instance.json")) }
+	goBack()
 	backup, pid := filepath.Join(w.StateDir, "before-"+kubeversion.Minor+".backup"), w.Signal(t, 0)
 	w.Must(t, "ln", "-s", "/dev/full", backup+".new")
 	r := w.Verb("up", "--replace", "--detach")
@@ -184,7 +192,8 @@ func TestAnUpgradeThatFailsLeavesARunningCluster(t *testing.T) {
 
 	wantText(t, mustVerb(t, w, "up", "--replace", "--detach"), "saving "+backup)
 	w.Kubectl(t, "delete", "configmap", "kept")
-	mustVerb(t, w, "up", "--replace", "--detach") // makes no second backup
+	goBack()
+	wantText(t, mustVerb(t, w, "up", "--replace", "--detach"), "keeping "+backup)
 	mustVerb(t, w, "down")
 	mustVerb(t, w, "restore", "--force", backup)
 	mustVerb(t, w, "up", "--detach")

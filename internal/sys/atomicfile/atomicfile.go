@@ -16,17 +16,25 @@ func Write(file string, data []byte) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", file, err)
 	}
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(file+".new", file)
-	}
-	if err == nil {
-		err = SyncDir(filepath.Dir(file))
+	defer f.Close()
+	if _, err = f.Write(data); err == nil {
+		err = Commit(f, file)
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", file, err)
 	}
 	return nil
+}
+
+// Commit closes a new file, and gives it its final name once the disk has all of it.
+func Commit(f *os.File, name string) error {
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), name); err != nil {
+		return err
+	}
+	return SyncDir(filepath.Dir(name))
 }
 
 // SyncDir writes the entries of a folder to the disk. Until then, a power failure can undo the creation, renaming or
