@@ -84,8 +84,10 @@ func (c *Cluster) program(t testing.TB, name string) string {
 // the packages.
 func build(t testing.TB, verb string, packages ...string) string {
 	t.Helper()
-	version := "-s -w -X k8s.io/component-base/version.gitVersion=" + upstream(t, "Version")
-	goCommand(t, append([]string{verb, "-ldflags", version, "-o", cacheDir(t)}, packages...)...)
+	const set = " -X k8s.io/component-base/version.git"
+	version := upstream(t, "Version")
+	flags := "-s -w" + set + "Version=" + version + set + "Major=1" + set + "Minor=" + strings.Split(version, ".")[1]
+	goCommand(t, append([]string{verb, "-ldflags", flags, "-o", cacheDir(t)}, packages...)...)
 	return cacheDir(t)
 }
 
