@@ -81,7 +81,7 @@ func TestTheKindsOfKubernetes137AreServed(t *testing.T) {
 		}
 		wantText(t, w.Verb("kubectl", "--as=u", "create", "-f", file).Stderr, "not permitted to attest")
 	})
-	t.Run("a migration ends, also without a watch cache", func(t *testing.T) {
+	t.Run("a migration ends without a watch cache", func(t *testing.T) {
 		createAll(t, w, "default", "{apiVersion: storagemigration.k8s.io/v1, kind: StorageVersionMigration, "+
 			"metadata: {name: m}, spec: {resource: {group: rbac.authorization.k8s.io, resource: roles}}}")
 		w.Kubectl(t, "wait", "--for=condition=Succeeded", "storageversionmigration/m", "--timeout=60s")
