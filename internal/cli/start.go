@@ -53,10 +53,11 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 		_ = os.Chdir("/") // not before, because flags may have relative paths
 		o.Progress, o.Detached = pipe, true
 		end = func(err error) { // the parent process may be gone, so ignore errors
-			_, _ = io.WriteString(pipe, progressEnd)
+			last := progressEnd
 			if err != nil {
-				_, _ = io.WriteString(pipe, err.Error())
+				last += err.Error()
 			}
+			_, _ = io.WriteString(pipe, last)
 			pipe.Close()
 		}
 	}
@@ -203,7 +204,13 @@ func copyProgress(w io.Writer, r io.Reader) (ended bool, failure string, err err
 		}
 		switch {
 		case found:
+			if pipe, ok := r.(*os.File); ok { // the first release leaves it open in containerd
+				_ = pipe.SetReadDeadline(time.Now().Add(3 * time.Second))
+			}
 			more, err := io.ReadAll(r)
+			if errors.Is(err, os.ErrDeadlineExceeded) {
+				err = nil
+			}
 			return true, string(rest) + string(more), err
 		case errors.Is(err, io.EOF):
 			return false, "", nil
