@@ -25,9 +25,10 @@ import (
 
 var (
 	churnSize     = flag.Int("churn.size", 1000, "Services in a round, with 1/3 as many Ingresses and 1/48 as many pods")
-	churnRounds   = flag.Int("churn.rounds", 40, "rounds; the programs rest after a quarter of them, and after the last")
+	churnRounds   = flag.Int("churn.rounds", 40, "rounds in all")
+	churnBurst    = flag.Int("churn.burst", 10, "rounds between two rests; the peak, which leaves traces too, depends on it")
 	churnIdle     = flag.Duration("churn.idle", 13*time.Minute, "the length of a rest; the store forgets within 12 minutes")
-	churnProfiles = flag.String("churn.profiles", "", "a folder for the profiles of the heaps and the goroutines")
+	churnProfiles = flag.String("churn.profiles", "", "a folder for the goroutines, the rules and the heap profiles of each rest")
 )
 
 // BenchmarkChurn reports how an instance, an agent, a DNS pod and an Ingress pod grow while objects are created, used
@@ -40,17 +41,19 @@ func BenchmarkChurn(b *testing.B) {
 	c.agent, c.dns, c.ingress = startWorkloads(b, w)
 	programs := []program{instanceProgram(b, w), c.agent, c.dns, c.ingress}
 	rest(b, programs, "start", min(time.Minute, *churnIdle))
-	var before []float64
+	var first, last []float64
 	for round := 1; round <= *churnRounds; round++ {
 		began := time.Now()
 		c.round(fmt.Sprint("r", round))
 		fmt.Printf("round %d took %v\n", round, time.Since(began).Round(time.Second)) // b.Log shows it only at the end
-		if round == max(*churnRounds/4, 1) {
-			before = rest(b, programs, fmt.Sprint("round", round), *churnIdle)
+		if round%*churnBurst == 0 || round == *churnRounds {
+			if last = rest(b, programs, fmt.Sprint("round", round), *churnIdle); first == nil {
+				first = last
+			}
 		}
 	}
-	for i, after := range rest(b, programs, fmt.Sprint("round", *churnRounds), *churnIdle) {
-		b.ReportMetric(100*(after/before[i]-1), programs[i].name+"-growth-%")
+	for i, p := range programs {
+		b.ReportMetric(100*(last[i]/first[i]-1), p.name+"-growth-%")
 	}
 	b.ReportMetric(0, "ns/op")
 }

@@ -102,15 +102,16 @@ func (p program) printState(b *testing.B, when string, anonymous float64) {
 	profile := func(name string) string {
 		return netnstest.Run(b, p.ns, append([]string{"curl", "-fsS", "http://minato/profile/" + name}, p.socket...)...)
 	}
-	goroutines := profile("goroutine?debug=1")
+	goroutines, memory := profile("goroutine?debug=1"), profile("heap?debug=1")
+	rules := netnstest.Run(b, p.ns, "nft", "list", "ruleset")
 	if *churnProfiles != "" {
-		for name, content := range map[string]string{"heap": profile("heap"), "goroutines": goroutines} {
+		for name, content := range map[string]string{"heap": memory, "nft": rules, "goroutines": goroutines} {
 			if err := os.WriteFile(filepath.Join(*churnProfiles, p.name+"-"+when+"."+name), []byte(content), 0o644); err != nil {
 				b.Fatal(err)
 			}
 		}
 	}
-	heap, _ := strconv.ParseFloat(regexp.MustCompile(`HeapAlloc = (\d+)`).FindStringSubmatch(profile("heap?debug=1"))[1], 64)
+	heap, _ := strconv.ParseFloat(regexp.MustCompile(`HeapAlloc = (\d+)`).FindStringSubmatch(memory)[1], 64)
 	var stored int64
 	filepath.Walk(p.store, func(_ string, file fs.FileInfo, err error) error {
 		if err == nil {
@@ -121,6 +122,6 @@ func (p program) printState(b *testing.B, when string, anonymous float64) {
 	status, files := p.status(b)
 	fmt.Printf("| %s | %s | %.1f MB anonymous | peak %d MB resident | heap %.1f MB | %s goroutines | %d files | "+
 		"%d MB stored | %d words of nftables | %s connections |\n", p.name, when, anonymous, status.VmHWM>>20, heap/(1<<20),
-		strings.Fields(goroutines)[3], files, stored>>20, len(strings.Fields(netnstest.Run(b, p.ns, "nft", "list", "ruleset"))),
+		strings.Fields(goroutines)[3], files, stored>>20, len(strings.Fields(rules)),
 		strings.TrimSpace(netnstest.Run(b, p.ns, "sysctl", "-n", "net.netfilter.nf_conntrack_count")))
 }
