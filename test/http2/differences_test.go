@@ -96,8 +96,12 @@ func (s *script) hasUndecodable() bool {
 	}
 	frames := proxytest.NewFrames(io.Discard, bytes.NewReader(all[len(h2.ClientPreface):]))
 	for {
-		if frame, err := frames.ReadFrame(); err != nil {
-			return frames.ErrorDetail() != nil && errors.As(err, new(h2.StreamError)) || frame != nil
+		frame, err := frames.ReadFrame()
+		switch ofStream := errors.As(err, new(h2.StreamError)); {
+		case ofStream && frames.ErrorDetail() != nil:
+			return true
+		case !ofStream && err != nil:
+			return frame != nil
 		}
 	}
 }
