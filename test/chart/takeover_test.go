@@ -2,6 +2,7 @@ package chart
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -89,7 +90,9 @@ func TestOnlyIngressPodsHaveRoomForRequestBodies(t *testing.T) {
 	all := installation{}.objects(t)
 	for name, want := range map[string]bool{"minato-system/minato-ingress": true, "kube-system/minato-dns": false} {
 		pod := get[*appsv1.Deployment](t, all, "Deployment "+name).Spec.Template.Spec
-		mount := slices.Contains(pod.Containers[0].VolumeMounts, corev1.VolumeMount{Name: "bodies", MountPath: "/tmp"})
+		mount := slices.ContainsFunc(pod.Containers[0].VolumeMounts, func(m corev1.VolumeMount) bool {
+			return reflect.DeepEqual(m, corev1.VolumeMount{Name: "bodies", MountPath: "/tmp"})
+		})
 		volume := slices.ContainsFunc(pod.Volumes, func(v corev1.Volume) bool {
 			return v.Name == "bodies" && v.EmptyDir.SizeLimit.String() == "2Gi"
 		})

@@ -90,13 +90,12 @@ func checkCleaning(t *testing.T, u upstream.Cleaning) {
 	}
 }
 
-// unserved: the flow is to a frontend without any endpoint. kube-proxy leaves it, for ever if packets come
-// (kubernetes#139628).
+// unserved: the flow is to a NodePort without any endpoint. kube-proxy leaves it, for ever if packets come, because it
+// cannot tell it from a flow to that port of another host.
 func unserved(u upstream.Cleaning, f upstream.ConntrackFlow) bool {
 	return slices.ContainsFunc(u.Ports, func(p upstream.CleanedPort) bool {
-		at := func(ip string) bool { return f.Dst == ip+":"+strconv.Itoa(p.Port) }
 		return len(p.Serving) == 0 && protocol(upstream.Flow{Protocol: p.Protocol}) == model.Protocol(f.Protocol) &&
-			(at(p.ClusterIP) || slices.ContainsFunc(p.Others, at))
+			f.Dst == ":"+strconv.Itoa(p.NodePort)
 	})
 }
 

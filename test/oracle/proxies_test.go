@@ -16,6 +16,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	sysctltest "k8s.io/component-helpers/node/util/sysctl/testing"
+	"k8s.io/kubernetes/pkg/proxy/apis/config"
 	"k8s.io/kubernetes/pkg/proxy/iptables"
 	proxyutil "k8s.io/kubernetes/pkg/proxy/util"
 	utiliptables "k8s.io/kubernetes/pkg/util/iptables"
@@ -52,12 +53,14 @@ func (c *cluster) startKubeProxy() {
 	if len(ranges) == 1 && ranges[0] == "primary" {
 		ranges = []string{ipv4.lan + "11/32"}
 	}
+	cfg := &config.KubeProxyConfiguration{NodePortAddresses: ranges}
+	cfg.SyncPeriod.Duration, cfg.MinSyncPeriod.Duration, cfg.Linux.MasqueradeAll = time.Hour, time.Second, c.masqueradeAll
+	cfg.IPTables.LocalhostNodePorts, cfg.IPTables.MasqueradeBit = new(false), new(int32(14))
 	err := c.node1.Do(func() error {
 		for _, f := range c.families {
-			p, err := iptables.NewProxier(c.t.Context(), f.name,
+			p, err := iptables.NewProxier(c.t.Context(), cfg, f.name,
 				unmonitored{utiliptables.New(utiliptables.Protocol(f.name))},
-				sysctltest.NewFake(), time.Hour, time.Second, c.masqueradeAll, false, 14, c.detector(f), "node1",
-				net.ParseIP(f.lan+"11"), nil, nil, ranges, false)
+				sysctltest.NewFake(), c.detector(f), "node1", net.ParseIP(f.lan+"11"), nil, nil, false)
 			if err != nil {
 				return err
 			}
