@@ -50,17 +50,10 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 		w.desired.admit()
 		return true, nil
 	}
-	node, err := w.admission.node(ctx, true)
+	result, err := w.admission.judgeNew(ctx, w.pod)
 	if err != nil {
 		return false, err
 	}
-	others := w.admission.admitted()
-	result := w.admission.judge(ctx, w.pod, others, func(_ context.Context, cached bool) (*v1.Node, error) {
-		if cached {
-			return node, nil
-		}
-		return w.admission.node(ctx, false)
-	})
 	if result.Admit {
 		w.desired.admit()
 		return true, nil
@@ -73,10 +66,24 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 	return false, nil
 }
 
-func (a *admission) judge(ctx context.Context, pod *v1.Pod, others []*v1.Pod,
-	node func(context.Context, bool) (*v1.Node, error)) lifecycle.PodAdmitResult {
+// judgeNew asks the API before it rejects a pod: the scheduler may know of a change that the cached Node lacks.
+func (a *admission) judgeNew(ctx context.Context, pod *v1.Pod) (result lifecycle.PodAdmitResult, err error) {
+	for _, cached := range []bool{true, false} {
+		node, err := a.node(ctx, cached)
+		if err != nil {
+			return result, err
+		}
+		if result = a.judge(ctx, pod, a.admitted(), node); result.Admit {
+			break
+		}
+	}
+	return result, nil
+}
+
+func (a *admission) judge(ctx context.Context, pod *v1.Pod, others []*v1.Pod, node *v1.Node) lifecycle.PodAdmitResult {
+	getNode := func(context.Context, bool) (*v1.Node, error) { return node, nil }
 	attributes := &lifecycle.PodAdmitAttributes{Pod: pod, OtherPods: others, Operation: lifecycle.AddOperation}
-	fits := lifecycle.NewPredicateAdmitHandler(node, lifecycle.NewAdmissionFailureHandlerStub(),
+	fits := lifecycle.NewPredicateAdmitHandler(getNode, lifecycle.NewAdmissionFailureHandlerStub(),
 		func(*schedulerframework.NodeInfo, *lifecycle.PodAdmitAttributes) error { return nil })
 	for _, handler := range append(slices.Clone(a.handlers), fits) {
 		if result := handler.Admit(ctx, attributes); !result.Admit {
@@ -107,7 +114,7 @@ func (a *admission) judgeResize(ctx context.Context, want *v1.Pod) (reason, mess
 		}
 	}
 	others := slices.DeleteFunc(a.admitted(), func(pod *v1.Pod) bool { return pod.UID == want.UID })
-	result := a.judge(ctx, want, others, func(context.Context, bool) (*v1.Node, error) { return node, nil })
+	result := a.judge(ctx, want, others, node)
 	if !result.Admit {
 		return v1.PodReasonDeferred, result.Message, nil
 	}

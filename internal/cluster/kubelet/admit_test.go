@@ -81,6 +81,22 @@ func TestANodeRejectsWhatItCannotRunWithKubernetesReasons(t *testing.T) {
 	}
 }
 
+func TestOnlyATaintThatTheAPIStillHasRejectsAPod(t *testing.T) {
+	for _, removed := range []bool{true, false} {
+		a := &admission{admitted: func() []*v1.Pod { return nil }}
+		a.node = func(_ context.Context, cached bool) (*v1.Node, error) {
+			node := roomyNode()
+			if cached || !removed {
+				node.Spec.Taints = []v1.Taint{{Key: "repair", Effect: v1.TaintEffectNoExecute}}
+			}
+			return node, nil
+		}
+		if got, err := a.judgeNew(t.Context(), simple(v1.RestartPolicyAlways)); err != nil || got.Admit != removed {
+			t.Errorf("removed %t: got %+v, %v", removed, got, err)
+		}
+	}
+}
+
 func TestASafeSysctlReachesTheSandbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pod := simple(v1.RestartPolicyAlways)
@@ -145,9 +161,7 @@ func TestAHostPortIsGivenOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node := roomyNode()
-	got := a.judge(t.Context(), port("second"), []*v1.Pod{port("first")},
-		func(context.Context, bool) (*v1.Node, error) { return node, nil })
+	got := a.judge(t.Context(), port("second"), []*v1.Pod{port("first")}, roomyNode())
 	if got.Admit || got.Reason != "NodePorts" {
 		t.Errorf("got %+v", got)
 	}
