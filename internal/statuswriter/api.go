@@ -39,7 +39,9 @@ type API struct {
 
 // RecordTo makes an EventRecorder that sends Events to the API, until stop is called.
 func RecordTo(client kubernetes.Interface) (recorder record.EventRecorder, stop func()) {
-	b := record.NewBroadcaster()
+	// To count repetitions, upstream keeps 4,096 Events for ever, and each one keeps pages of the heap. A problem that
+	// lasts is not repeated here.
+	b := record.NewBroadcaster(record.WithCorrelatorOptions(record.CorrelatorOptions{LRUCacheSize: 32}))
 	b.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
 	return b.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "minato"}), b.Shutdown
 }
