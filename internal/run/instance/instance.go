@@ -25,6 +25,7 @@ import (
 	"minato/internal/model/netpol"
 	"minato/internal/route"
 	"minato/internal/sys/atomicfile"
+	"minato/internal/sys/lockfile"
 )
 
 // DefaultName is the name of the instance if the user gives none.
@@ -126,8 +127,12 @@ func (i Instance) KubeContext() string {
 }
 
 // MakeDirs creates the state and run folders, and records the path of the state folder in the run folder. It refuses a
-// state folder that contains files of other programs.
+// state folder that contains files of other programs, and a second one for an instance that runs.
 func (i Instance) MakeDirs() error {
+	if other := i.runsElsewhere(); other != "" {
+		return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
+			ErrRunning, other)
+	}
 	if err := os.MkdirAll(i.StateDir, 0o700); err != nil {
 		return fmt.Errorf("make the state folder: %w", err)
 	}
@@ -152,6 +157,21 @@ func (i Instance) MakeDirs() error {
 		return fmt.Errorf("remember the state folder: %w", err)
 	}
 	return nil
+}
+
+// runsElsewhere returns the state folder of the process that has the lock, if that is another one.
+func (i Instance) runsElsewhere() string {
+	known, _ := os.ReadFile(i.inRun(stateDirFile))
+	theirs, err := os.Stat(string(known))
+	if ours, _ := os.Stat(i.StateDir); err != nil || os.SameFile(theirs, ours) {
+		return ""
+	}
+	lock, err := lockfile.LockExisting(i.inRun(lockFile))
+	if errors.Is(err, lockfile.ErrLocked) {
+		return string(known)
+	}
+	lock.Close()
+	return ""
 }
 
 // CNISocket receives the requests of the CNI plugin. Only root may use it, because a request names a namespace path

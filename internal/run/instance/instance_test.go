@@ -323,6 +323,23 @@ func TestAForeignFolderIsNeitherUsedNorRemoved(t *testing.T) {
 	}
 }
 
+func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
+	i := temp(t)
+	linked, mistyped := i, i
+	linked.StateDir, mistyped.StateDir = i.StateDir+"-link", i.StateDir+"x"
+	unlock, err := i.Lock()
+	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.MakeDirs()); err != nil {
+		t.Fatal(err)
+	}
+	if err := mistyped.MakeDirs(); !errors.Is(err, ErrRunning) {
+		t.Errorf("while it runs: %v", err)
+	}
+	unlock()
+	if err := mistyped.MakeDirs(); err != nil {
+		t.Errorf("after its end: %v", err)
+	}
+}
+
 func TestRemoveTakesAnInstanceAwayAtAnyPointOfItsLife(t *testing.T) {
 	i := temp(t)
 	for range 2 {
