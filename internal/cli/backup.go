@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 
@@ -50,7 +49,8 @@ func backupCommand(o *options) *cobra.Command {
 // writeBackup writes the backup to a temporary file and reads it back. Only a readable backup gets the final name.
 func writeBackup(ctx context.Context, inst instance.Instance, file string) (objects int, head backup.Head,
 	err error) {
-	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_RDWR|os.O_TRUNC, 0o600)
+	_ = os.Remove(file + ".new") // in a shared folder, it may be another user's file or link
+	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_RDWR|os.O_EXCL, 0o600)
 	if err != nil {
 		return 0, head, fmt.Errorf("create the backup: %w", err)
 	}
@@ -63,20 +63,30 @@ func writeBackup(ctx context.Context, inst instance.Instance, file string) (obje
 	if err != nil {
 		return 0, head, err
 	}
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
+	if objects, head, err = checkBackup(f.Name()); err != nil {
 		return 0, head, fmt.Errorf("read the backup again: %w", err)
 	}
+	return objects, head, atomicfile.Commit(f, file)
+}
+
+// checkBackup reads a backup to its end.
+func checkBackup(file string) (objects int, head backup.Head, err error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return 0, head, err
+	}
+	defer f.Close()
 	head, all, err := backup.Read(f)
 	if err != nil {
-		return 0, head, fmt.Errorf("read the backup again: %w", err)
+		return 0, head, err
 	}
 	for _, err := range all {
 		if err != nil {
-			return 0, head, fmt.Errorf("read the backup again: %w", err)
+			return 0, head, err
 		}
 		objects++
 	}
-	return objects, head, atomicfile.Commit(f, file)
+	return objects, head, nil
 }
 
 func restoreCommand(o *options) *cobra.Command {

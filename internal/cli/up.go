@@ -209,7 +209,7 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 	fl.Var(client.OneValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
 		"how long the cluster's certificates last, such as 720h; they are renewed after half of it (default: two years)")
 	fl.Var(client.OneValue(&f.cfg.EventTTL, "", parseLifetime), "event-ttl",
-		"how long Events are kept, such as 24h (default: one hour)")
+		"how long new Events are kept, such as 24h (default: one hour)")
 	fl.Var(client.OneValue(&f.cfg.ShutdownGrace, "", parseShutdownGrace), "shutdown-grace",
 		"longest time that a pod gets to stop when systemd shuts the machine down, such as 5m (default: one minute)")
 	fl.Var(client.OneValue(&f.logLevel, "info", parseLevel), "log-level",

@@ -35,8 +35,12 @@ func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Con
 // backUpOnce keeps the backup of an earlier attempt, which may have damaged the cluster.
 func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer) error {
 	file := inst.UpgradeBackup(kubeversion.Minor)
-	if info, err := os.Stat(file); err == nil {
-		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, info.ModTime().Format(time.DateTime))
+	if _, err := os.Lstat(file); err == nil {
+		_, head, err := checkBackup(file)
+		if err != nil {
+			return fmt.Errorf("%s: %w; delete it to get a new one", file, err)
+		}
+		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, head.Made.Format(time.RFC3339))
 		return nil
 	}
 	fmt.Fprintf(progress, "minato: saving %s before the first start with Kubernetes %s\n", file, kubeversion.Minor)

@@ -184,12 +184,22 @@ func TestAnUpgradeThatFailsLeavesARunningCluster(t *testing.T) {
 	goBack := func() { w.Must(t, "sed", "-i", `/"kubernetes":/d`, filepath.Join(w.StateDir, "instance.json")) }
 	goBack()
 	backup, pid := filepath.Join(w.StateDir, "before-"+kubeversion.Minor+".backup"), w.Signal(t, 0)
-	w.Must(t, "ln", "-s", "/dev/full", backup+".new")
-	r := w.Verb("up", "--replace", "--detach")
-	if wantText(t, r.Stderr, "was not upgraded", "no space left"); r.Err == nil || w.Signal(t, 0) != pid {
-		t.Fatalf("the process was replaced without a backup: %v", r.Err)
+	wantRefusal := func(why string) {
+		t.Helper()
+		r := w.Verb("up", "--replace", "--detach")
+		if wantText(t, r.Stderr, "was not upgraded", why); r.Err == nil || w.Signal(t, 0) != pid {
+			t.Fatalf("the process was replaced without a backup: %v", r.Err)
+		}
 	}
+	w.Minato = filepath.Join(t.TempDir(), "minato")
+	w.Must(t, "sh", "-c", `printf '#!/bin/sh\nulimit -f 8; exec %s "$@"' "$1" >"$0"; chmod +x "$0"`, w.Minato, current)
+	wantRefusal("file too large")
+	w.Minato = current
+	w.Must(t, "touch", backup)
+	wantRefusal("delete it")
+	w.Must(t, "rm", backup)
 
+	w.Must(t, "ln", "-s", "/dev/full", backup+".new") // must not be followed
 	wantText(t, mustVerb(t, w, "up", "--replace", "--detach"), "saving "+backup)
 	w.Kubectl(t, "delete", "configmap", "kept")
 	goBack()
