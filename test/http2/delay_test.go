@@ -39,6 +39,9 @@ func delay(to, from net.Conn) {
 type discarding struct{}
 
 func (discarding) Serve(_ context.Context, r *message.Request, w message.Responder) {
+	if pacer, ok := w.(message.Pacer); ok {
+		pacer.Counted()
+	}
 	if _, err := io.Copy(io.Discard, r.Body.Stream); err == nil {
 		w.Respond(&message.Response{Status: http.StatusOK})
 	}

@@ -45,6 +45,9 @@ func claimRoom(x *exchange) bool {
 		x.inWindow = x.chain.windows.count(x, 1)
 		ok = x.inWindow
 	}
+	if pacer, paces := x.responder.(message.Pacer); paces && ok {
+		pacer.Counted()
+	}
 	return !ok && x.overloaded()
 }
 

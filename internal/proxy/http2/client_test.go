@@ -118,6 +118,10 @@ func (c *client) Serve(ctx context.Context, r *message.Request, w message.Respon
 	c.begun.Add(1)
 	c.working.Add(1)
 	defer c.working.Add(-1)
+	if r.Query == "?late" {
+		<-c.release
+	}
+	w.(message.Pacer).Counted()
 	switch r.Path {
 	case "/wait":
 		<-ctx.Done()

@@ -25,8 +25,8 @@ const (
 	// maxAnswers is how many control frames may wait for a client before no more of its frames are read.
 	maxAnswers = 512
 
-	// maxUnclaimed bounds the memory of the streams whose Handler has not begun, and which no budget counts yet. A
-	// stream needs streamMemory beside its header and its body.
+	// maxUnclaimed bounds the memory of the streams that no budget counts yet. A stream needs streamMemory beside its
+	// header and its body.
 	maxUnclaimed = 64 << 10
 	streamMemory = 4 << 10
 

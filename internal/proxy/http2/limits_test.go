@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -115,6 +116,25 @@ func TestAClientThatReadsNoAnswersIsNotRead(t *testing.T) {
 			if n > 2*maxAnswers+1 {
 				c.t.Fatalf("the server has taken %d frames", n)
 			}
+		}
+	})
+}
+
+func TestLittleOfAnUploadIsReadBeforeABudgetCountsIt(t *testing.T) {
+	connected(t, func(c *client) {
+		c.post(1, "/wait?late")
+		var sent atomic.Int64
+		go func() {
+			for range 8 {
+				c.WriteData(1, false, make([]byte, maxFrame))
+				sent.Add(maxFrame)
+			}
+		}()
+		c.expect()
+		early := sent.Load()
+		close(c.release)
+		if c.expect(); early > maxUnclaimed || sent.Load() != 8*maxFrame {
+			c.t.Errorf("the server has taken %d bytes before, and %d in all", early, sent.Load())
 		}
 	})
 }

@@ -22,7 +22,7 @@ type stream struct {
 
 	changed   sync.Cond // wakes the goroutines that read the upload and that send the response
 	err       error     // why it was reset
-	unclaimed int       // its part of conn.unclaimed; 0 once the Handler has begun
+	unclaimed int       // its part of conn.unclaimed; 0 once a budget counts it
 	answered  bool      // the whole response is queued
 
 	credit      int64  // its window for DATA, less outflow.initial
@@ -64,7 +64,7 @@ func (s *stream) start(ended bool) {
 	c.server.workers.start(s)
 }
 
-// hold counts memory until the Handler has begun; see maxUnclaimed.
+// hold counts memory until a budget does; see maxUnclaimed.
 func (s *stream) hold(size int) {
 	s.unclaimed += size
 	s.conn.unclaimed += size
@@ -73,18 +73,17 @@ func (s *stream) hold(size int) {
 func (s *stream) serve() {
 	defer s.end()
 	defer s.conn.server.logPanic()
-	if s.begin() {
+	if s.ctx.Err() == nil { // the client still wants a response
 		s.conn.server.Handler.Serve(s.ctx, &s.request, s)
 	}
 }
 
-// begin reports whether the client still wants a response.
-func (s *stream) begin() bool {
+// Counted is for message.Pacer.
+func (s *stream) Counted() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	s.hold(-s.unclaimed)
 	s.conn.relieved.Signal()
-	return s.err == nil
 }
 
 // end frees the stream's place after its Handler.
@@ -100,6 +99,7 @@ func (s *stream) end() {
 		c.crossing = burst
 	}
 	s.reset(code, io.ErrClosedPipe)
+	s.hold(-s.unclaimed)
 	c.relieved.Signal()
 	if c.working--; c.working == 0 {
 		c.idleSince = time.Now()

@@ -41,6 +41,10 @@ type Responder interface {
 	SetReadDeadline(time.Time) error
 }
 
+// Pacer is a Responder that reads little more from its client until a budget counts the request. So a Handler must not
+// wait for anything before it has called Counted.
+type Pacer interface{ Counted() }
+
 // Informer passes on responses with a status 1xx, such as early hints.
 type Informer interface {
 	Inform(status int, h Header)
