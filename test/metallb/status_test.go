@@ -67,7 +67,7 @@ func TestTheStatusOfAServiceNamesItsNodesAndPeers(t *testing.T) {
 	const web = "serviceName:web serviceNamespace:default]"
 	expect("servicel2statuses", "map[interfaces:[map[name:eth1]] node:node1 "+web)
 	expect("servicebgpstatuses", "map[node:node1 peers:[tor] "+web)
-	m.put(t, "v1beta1", "L2Advertisement", "all", "{}")
+	m.put(t, "v1beta1", "L2Advertisement", "all", "{interfaces: []}")
 	expect("servicel2statuses", "map[node:node1 "+web)
 	if err := m.CoreV1().Services("default").Delete(ctx, "web", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)

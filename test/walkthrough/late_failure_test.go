@@ -149,17 +149,16 @@ func TestAStartThatIsInterruptedLeavesNothingRunning(t *testing.T) {
 	startsAgain(t, w)
 }
 
-// A process that was to be replaced cannot go on when its successor fails. Its pods do.
 // The test runs alone, because its signal has to arrive before the start ends.
-func TestAFailedReplacementSaysHowToStartAgain(t *testing.T) {
+func TestAReplacementGoesBackAfterAFailureButNotAfterAnInterrupt(t *testing.T) {
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
 	replace := []string{w.Minato, "--name", w.Name, "--state-dir", w.StateDir, "up", "--replace", "--detach"}
-	const advice = "To start the cluster again: minato up --name "
+	const said = "the former program runs the cluster again"
 	if r := w.Verb("up", "--replace", "--detach", "--kubeconfig", "/proc/none/config"); r.Code() != 1 ||
-		!strings.Contains(r.Stderr, advice+w.Name) {
-		t.Errorf("%v, want exit status 1 and %q in\n%s", r.Err, advice, r.Output())
+		!strings.Contains(r.Stderr, said) {
+		t.Errorf("%v, want exit status 1 and %q in\n%s", r.Err, said, r.Output())
 	}
-	startsAgain(t, w)
+	w.Kubectl(t, "get", "nodes")
 	if how := signalled(t, w, replace, "old process to stop  ", syscall.SIGINT); how != "exit status 130" {
 		t.Errorf("interrupted after the other process has ended: %s", how)
 	}
