@@ -193,7 +193,8 @@ func (f files) ping(ctx context.Context) error {
 
 // connect connects to the CRI's service for pods.
 func (f files) connect(ctx context.Context) (internalapi.RuntimeService, error) {
-	return criclient.NewRemoteRuntimeService(ctx, "unix://"+f.socket, callTimeout, nil, false)
+	return criclient.NewRemoteRuntimeServiceBuilder().WithEndpoint("unix://" + f.socket).
+		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
 }
 
 // tail returns the last lines of a file, or the error if it cannot be read.
@@ -241,7 +242,8 @@ func (d *Daemon) CRI(ctx context.Context) (internalapi.RuntimeService, internala
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to containerd: %w", err)
 	}
-	images, err := criclient.NewRemoteImageService(ctx, "unix://"+d.files.socket, callTimeout, nil, false)
+	images, err := criclient.NewRemoteImageServiceBuilder().WithEndpoint("unix://" + d.files.socket).
+		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("connect to containerd: %w", err), runtime.Close(ctx))
 	}

@@ -61,10 +61,12 @@ func hasUnaccepted(proc string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+	//lint:ignore SA1019 netlink would have to enter the namespace
 	sockets, err := process.NetTCP()
 	if err != nil {
 		return false, err
 	}
+	//lint:ignore SA1019 as above
 	sockets6, err := process.NetTCP6()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6 does not have the file
 		return false, err

@@ -60,9 +60,3 @@ func TestWhatAPodWouldSilentlyNotGetIsRefusedByAnEvent(t *testing.T) {
 func withSource(source v1.VolumeSource) func(*v1.Pod) {
 	return func(p *v1.Pod) { p.Spec.Volumes = []v1.Volume{{Name: "v", VolumeSource: source}} }
 }
-
-func projection(source v1.VolumeProjection) v1.VolumeSource {
-	mode := int32(0o644)
-	return v1.VolumeSource{Projected: &v1.ProjectedVolumeSource{DefaultMode: &mode,
-		Sources: []v1.VolumeProjection{source}}}
-}

@@ -44,7 +44,7 @@ func TestADribbleDoesNotKeepAStreamAlive(t *testing.T) {
 		time.Sleep(silenceTime - 1)
 		c.WriteWindowUpdate(1, 1)
 		c.expect("1 HEADERS :status=200 content-length=1000", "1 DATA 1")
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		c.expect("1 RST_STREAM INTERNAL_ERROR")
 	})
 }
