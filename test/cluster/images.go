@@ -57,16 +57,16 @@ func (c *Cluster) pushKubernetes(t testing.TB) {
 			continue // a warning
 		}
 		name, _, _ := strings.Cut(path.Base(image), ":")
-		program := name
+		program := c.program(t, name)
 		switch name {
 		case "pause":
 			c.push(t, image, bases["minato/pause"])
 			continue
 		case "etcd":
-			program = "server" // Go names a program by the folder of its source
+			program = buildEtcd(t)
 		}
 		// kube-proxy needs all of this base, and the programs of conda-forge need its dynamic loader.
-		made, err := withProgram(bases["minato/netfilter"], name, c.program(t, program))
+		made, err := withProgram(bases["minato/netfilter"], name, program)
 		if err != nil {
 			t.Fatalf("make the image %s: %v", image, err)
 		}

@@ -140,6 +140,16 @@ require ` + flannelModule + "\n"
 	writeFile(t, source+"/input", input, 0o644)
 }
 
+// buildEtcd returns the path of an etcd for kubeadm. minato's own version lacks flags that the oldest kubeadm sets.
+func buildEtcd(t testing.TB) string {
+	t.Helper()
+	const module = "go.etcd.io/etcd/server/v3"
+	source, program := t.TempDir(), cacheDir(t)+"etcd"
+	writeFile(t, source+"/go.mod", "module etcd\nrequire "+module+" v3.6.17\n", 0o644)
+	goCommand(t, "build", "-C", source, "-mod=mod", "-ldflags", "-s -w", "-o", program, module)
+	return program
+}
+
 // upstream returns a field of upstream's module, as `go help list` describes it.
 func upstream(t testing.TB, field string) string {
 	t.Helper()
