@@ -5,6 +5,7 @@ package handover
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -356,4 +357,21 @@ func TestTheSuccessorGetsASocketThatIsOpenedWhileItStarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-ended
+}
+
+func TestOnlyClosedSocketsAreForgotten(t *testing.T) {
+	s := New()
+	for i := range 100 {
+		l, err := s.Listener(fmt.Sprint(i), func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") })
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		if i%10 != 9 {
+			l.Close()
+		}
+	}
+	if len(s.offered) != 10 {
+		t.Errorf("%d sockets are kept, want the 10 open ones", len(s.offered))
+	}
 }

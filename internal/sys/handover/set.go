@@ -143,6 +143,7 @@ func offer[T any](s *Set, name string, open func() (T, error)) (T, error) {
 	if s.offered == nil {
 		s.offered = map[string]syscall.Conn{}
 	}
+	s.forgetClosed()
 	s.offered[name] = c
 	successor := s.successor
 	s.mu.Unlock()
@@ -150,4 +151,17 @@ func offer[T any](s *Set, name string, open func() (T, error)) (T, error) {
 		_ = send(successor, name, c) // an error means that the successor has gone
 	}
 	return sock, nil
+}
+
+// forgetClosed looks at a few sockets, which the map picks at random. That keeps the share of closed ones small, at a
+// cost that does not grow with their number. The caller holds the lock.
+func (s *Set) forgetClosed() {
+	left := 32
+	for name, sock := range s.offered {
+		if raw, err := sock.SyscallConn(); err != nil || raw.Control(func(uintptr) {}) != nil {
+			delete(s.offered, name)
+		} else if left--; left == 0 {
+			return
+		}
+	}
 }
