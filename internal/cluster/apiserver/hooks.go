@@ -1,14 +1,11 @@
 package apiserver
 
 import (
-	"context"
 	"fmt"
 	"net/http"
-	"time"
 
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/server/healthz"
-	ipallocatorcontroller "k8s.io/kubernetes/pkg/registry/core/service/ipallocator/controller"
 	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
 )
 
@@ -28,18 +25,4 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer) error {
 		return fmt.Errorf("add a check: %w", err)
 	}
 	return nil
-}
-
-// repairInterval is the same as upstream's.
-const repairInterval = 3 * time.Minute
-
-// repairClusterIPs releases addresses whose Service was never created because of a crash. It runs until ctx ends. Call
-// it before the informers start, because it registers some of its own.
-func (s *Server) repairClusterIPs(ctx context.Context) {
-	networking := s.informers.Networking().V1()
-	repair := ipallocatorcontroller.NewRepairIPAddress(repairInterval, s.client, s.informers.Core().V1().Services(),
-		networking.ServiceCIDRs(), networking.IPAddresses())
-	stop := make(chan struct{}) // upstream's signature does not accept the receive-only ctx.Done()
-	context.AfterFunc(ctx, func() { close(stop) })
-	s.running.Go(func() { repair.RunUntil(func() {}, stop) })
 }
