@@ -65,6 +65,26 @@ func TestTheStreamsOfOneClientLeaveRoomForOthers(t *testing.T) {
 	}
 }
 
+// A body could wait for the client, and no budget would count that.
+func TestARequestWithoutRoomGetsNoBody(t *testing.T) {
+	w, _ := limited(t, 256, 1<<40)
+	w.change(w.serve("events", backend(t, endless)), func(i *model.Ingress) {
+		i.Controller = &model.Controller{Headers: model.ClassHeaders{Response: []model.Header{
+			{Name: "X-A", Value: slices.Repeat(model.Text{{Variable: "args"}}, 100)}}}}
+	})
+	greedy := w.client(true, nil)
+	for _, query := range append(make([]string, 40), strings.Repeat("a", 1000)) {
+		res, err := greedy.Get("https://events/?" + query)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Body.Close()
+		if query != "" && (res.StatusCode != 503 || res.ContentLength != 0) {
+			t.Errorf("with variables that are too long: status %d with %d bytes", res.StatusCode, res.ContentLength)
+		}
+	}
+}
+
 func TestAMirrorThatHangsLeavesHalfOfTheRoom(t *testing.T) {
 	w, _ := limited(t, 256, 1<<40) // 48 requests, of which 6 are for anybody
 	w.serve("slow", backend(t, func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))

@@ -48,6 +48,7 @@ func claimRoom(x *exchange) bool {
 	if pacer, paces := x.responder.(message.Pacer); paces && ok {
 		pacer.Counted()
 	}
+	x.uncounted = !ok
 	return !ok && x.overloaded()
 }
 

@@ -127,7 +127,9 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	if x.silent {
 		return
 	}
-	checkTexts(x)
+	if !x.uncounted { // a body could wait for the client
+		checkTexts(x)
+	}
 	var err error
 	x.response.Flush = x.flush
 	if x.sent, err = client.Respond(&x.response); err != nil {

@@ -45,8 +45,8 @@ type exchange struct {
 	clients *model.ClientAuth // of the host; may be nil
 	verdict *message.Verdict  // nil unless the client has shown a certificate that the host asks for
 
-	claim                    connlimit.Claim
-	claimed, flush, inWindow bool // see budget.go
+	claim                               connlimit.Claim
+	claimed, uncounted, flush, inWindow bool // see budget.go
 
 	release    func()         // of the limiter; may be nil
 	authHeader message.Header // of the answer from the server of auth-url
