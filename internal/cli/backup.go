@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -49,12 +50,11 @@ func backupCommand(o *options) *cobra.Command {
 // writeBackup writes the backup to a temporary file and reads it back. Only a readable backup gets the final name.
 func writeBackup(ctx context.Context, inst instance.Instance, file string) (objects int, head backup.Head,
 	err error) {
-	_ = os.Remove(file + ".new") // in a shared folder, it may be another user's file or link
-	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_RDWR|os.O_EXCL, 0o600)
+	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.new") // not another user's, or another backup's
 	if err != nil {
 		return 0, head, fmt.Errorf("create the backup: %w", err)
 	}
-	defer os.Remove(file + ".new") // already renamed if all went well
+	defer os.Remove(f.Name()) // already renamed if all went well
 	defer f.Close()
 	_, err = controlsocket.NewClient(inst.ControlSocket()).Get(ctx, "/backup", nil, f)
 	if errors.Is(err, controlsocket.ErrNotRunning) {
@@ -103,7 +103,7 @@ func restoreCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needRoot(); err != nil {
+			if err := needControl(inst); err != nil {
 				return err
 			}
 			f, err := os.Open(args[0])

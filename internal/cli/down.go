@@ -26,7 +26,7 @@ func downCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needRoot(); err != nil {
+			if err := needControl(inst); err != nil {
 				return err
 			}
 			return teardown.Down(c.Context(), inst, grace, c.ErrOrStderr())
@@ -71,7 +71,7 @@ func deleteCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := needRoot(); err != nil {
+			if err := needControl(inst); err != nil {
 				return err
 			}
 			_, exists, err := inst.Load()

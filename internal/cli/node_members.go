@@ -106,7 +106,7 @@ func (o *options) changeNodes(c *cobra.Command,
 	if err != nil {
 		return err
 	}
-	if err := needRoot(); err != nil {
+	if err := needControl(inst); err != nil {
 		return err
 	}
 	if !client.Running(inst) {

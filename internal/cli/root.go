@@ -5,7 +5,18 @@ import (
 	"os"
 	"regexp"
 	"strings"
+
+	"minato/internal/run/instance"
+	"minato/internal/run/teardown"
 )
+
+// needControl refuses a command that would start, change or stop an instance without root, or with the wrong folder.
+func needControl(inst instance.Instance) error {
+	if err := needRoot(); err != nil {
+		return err
+	}
+	return inst.CheckStateDir(teardown.PodsRun(inst.Name))
+}
 
 // needRoot refuses a command early, before it has changed anything.
 func needRoot() error {

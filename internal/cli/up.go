@@ -57,7 +57,7 @@ func upCommand(o *options) *cobra.Command {
 		if err != nil {
 			return file.locate(err)
 		}
-		if err := needRoot(); err != nil {
+		if err := needControl(inst); err != nil {
 			return err
 		}
 		if err := doctor.Kernel(c.Context()); err != nil {

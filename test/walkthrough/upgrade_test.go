@@ -209,3 +209,18 @@ func TestAnUpgradeThatFailsLeavesARunningCluster(t *testing.T) {
 	mustVerb(t, w, "up", "--detach")
 	w.Kubectl(t, "get", "configmap", "kept")
 }
+
+func TestAMistypedStateFolderLeavesTheClusterAlone(t *testing.T) {
+	t.Parallel()
+	w := world.Start(t, world.Config{Up: []string{"--nodes", "1"}})
+	wantRefusals := func() {
+		t.Helper()
+		for _, command := range []string{"up --replace --detach", "restore file", "down", "delete"} {
+			r := w.Shell("/", w.Minato+" "+command+" --name "+w.Name+" --state-dir "+w.StateDir+"x")
+			wantText(t, r.Stderr, "with its state in "+w.StateDir+";")
+		}
+	}
+	wantRefusals()
+	w.Kill(t) // containerd goes on
+	wantRefusals()
+}

@@ -129,9 +129,8 @@ func (i Instance) KubeContext() string {
 // MakeDirs creates the state and run folders, and records the path of the state folder in the run folder. It refuses a
 // state folder that contains files of other programs, and a second one for an instance that runs.
 func (i Instance) MakeDirs() error {
-	if other := i.runsElsewhere(); other != "" {
-		return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
-			ErrRunning, other)
+	if err := i.CheckStateDir(false); err != nil {
+		return err
 	}
 	if err := os.MkdirAll(i.StateDir, 0o700); err != nil {
 		return fmt.Errorf("make the state folder: %w", err)
@@ -153,25 +152,36 @@ func (i Instance) MakeDirs() error {
 	if err := os.MkdirAll(i.RunDir, 0o755); err != nil {
 		return fmt.Errorf("make the run folder: %w", err)
 	}
+	if _, last := i.lastStateDir(); last != nil && i.locked() {
+		return nil // this path may be a link that does not last
+	}
 	if err := os.WriteFile(i.inRun(stateDirFile), []byte(i.StateDir), 0o644); err != nil {
 		return fmt.Errorf("remember the state folder: %w", err)
 	}
 	return nil
 }
 
-// runsElsewhere returns the state folder of the process that has the lock, if that is another one.
-func (i Instance) runsElsewhere() string {
-	known, _ := os.ReadFile(i.inRun(stateDirFile))
-	theirs, err := os.Stat(string(known))
-	if ours, _ := os.Stat(i.StateDir); err != nil || os.SameFile(theirs, ours) {
-		return ""
+// CheckStateDir fails if the instance's process or its pods run with another state folder.
+func (i Instance) CheckStateDir(podsRun bool) error {
+	path, last := i.lastStateDir()
+	if ours, _ := os.Stat(i.StateDir); last == nil || os.SameFile(last, ours) || !podsRun && !i.locked() {
+		return nil
 	}
+	return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
+		ErrRunning, path)
+}
+
+// lastStateDir returns the state folder of the last start; nil if it is gone.
+func (i Instance) lastStateDir() (string, fs.FileInfo) {
+	path, _ := os.ReadFile(i.inRun(stateDirFile))
+	folder, _ := os.Stat(string(path))
+	return string(path), folder
+}
+
+func (i Instance) locked() bool {
 	lock, err := lockfile.LockExisting(i.inRun(lockFile))
-	if errors.Is(err, lockfile.ErrLocked) {
-		return string(known)
-	}
 	lock.Close()
-	return ""
+	return errors.Is(err, lockfile.ErrLocked)
 }
 
 // CNISocket receives the requests of the CNI plugin. Only root may use it, because a request names a namespace path

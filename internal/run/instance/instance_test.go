@@ -328,7 +328,8 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 	linked, mistyped := i, i
 	linked.StateDir, mistyped.StateDir = i.StateDir+"-link", i.StateDir+"x"
 	unlock, err := i.Lock()
-	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.MakeDirs()); err != nil {
+	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.MakeDirs(),
+		os.Remove(linked.StateDir)); err != nil {
 		t.Fatal(err)
 	}
 	if err := mistyped.MakeDirs(); !errors.Is(err, ErrRunning) {

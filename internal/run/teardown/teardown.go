@@ -200,6 +200,12 @@ func terminate(ctx context.Context, pid int, p *progress.Progress) error {
 	return unix.Kill(pid, unix.SIGTERM)
 }
 
+// PodsRun reports whether the last start of the instance has left pods or a containerd.
+func PodsRun(name string) bool {
+	last, err := instance.New(name, "")
+	return err == nil && containerd.InUse(containerdConfig(last))
+}
+
 func containerdConfig(inst instance.Instance) containerd.Config {
 	return containerd.Config{Dir: inst.ContainerdDir(), RunDir: inst.ContainerdRunDir(), CgroupRoot: inst.CgroupRoot(),
 		Log: slog.New(slog.DiscardHandler)}
