@@ -105,6 +105,7 @@ type Objects[T any] struct {
 	known   map[model.ObjectName]T
 	changed map[model.ObjectName]T // what the newest snapshot has in place of each changed object; the zero T: nothing
 	listed  bool                   // a complete list was read
+	peak    model.Peak             // of known
 
 	refused, rightsChanged bool // see setRefused
 }
@@ -182,6 +183,9 @@ func (s *Objects[T]) remember(n model.ObjectName) {
 func (s *Objects[T]) changes() map[model.ObjectName]T {
 	changed := s.changed
 	s.changed = map[model.ObjectName]T{}
+	if s.peak.Passed(len(s.known)) {
+		model.Shrink(&s.known)
+	}
 	return changed
 }
 

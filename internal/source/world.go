@@ -13,6 +13,7 @@ import (
 type world struct {
 	Batch
 	services    map[model.ServiceName]*record
+	peak        model.Peak // of services
 	claims      claims
 	sharers     sharers
 	machines    machines
@@ -183,6 +184,10 @@ func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
 		if len(r.slices) == 0 {
 			delete(w.services, r.name)
 		}
+	}
+	if w.peak.Passed(len(w.services)) {
+		model.Shrink(&w.services)
+		model.Shrink(&w.claims.holder)
 	}
 }
 

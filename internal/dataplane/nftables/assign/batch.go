@@ -176,6 +176,7 @@ func (b *Batch) Done(step Step, o Operations) {
 				b.state.giveUp(c.of.name, c.dropped)
 			}
 		}
+		b.state.shrink()
 	}
 }
 

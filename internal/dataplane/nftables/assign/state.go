@@ -23,6 +23,7 @@ type State struct {
 	addrs     map[address]holders
 	classes   map[rules.Class]bool
 	services  map[model.ServiceName]*service
+	peak      model.Peak // of services
 	ids
 }
 
@@ -125,6 +126,17 @@ func (s *State) Apply(e rules.Element, del bool) {
 	default:
 		a := address{e.Set, e.Key.Addr}
 		s.setHolders(a, holders{s.addrs[a].services, !del})
+	}
+}
+
+func (s *State) shrink() {
+	if s.peak.Passed(len(s.services)) {
+		model.Shrink(&s.frontends)
+		model.Shrink(&s.masq)
+		model.Shrink(&s.pools)
+		model.Shrink(&s.endpoints)
+		model.Shrink(&s.addrs)
+		model.Shrink(&s.services)
 	}
 }
 
