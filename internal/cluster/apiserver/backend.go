@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/apiserver/pkg/storage"
 	"k8s.io/apiserver/pkg/storage/cacher"
 	"k8s.io/apiserver/pkg/storage/etcd3"
@@ -43,8 +44,17 @@ func (b backend) direct(cfg *storagebackend.ConfigForResource, prefix string, _ 
 		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
 	}
 	// Subresources share the storage, and each of them destroys it.
-	return etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource),
+	return bookmarking{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)},
 		sync.OnceFunc(func() { s.Close(); disconnect() }), nil
+}
+
+// bookmarking sends the bookmarks that upstream leaves to a watch cache. Without them, the version of a quiet watch
+// expires, and its client has to list again every few minutes.
+type bookmarking struct{ storage.Interface }
+
+func (b bookmarking) Watch(ctx context.Context, key string, o storage.ListOptions) (watch.Interface, error) {
+	o.ProgressNotify = o.ProgressNotify || o.Predicate.AllowWatchBookmarks
+	return b.Interface.Watch(ctx, key, o)
 }
 
 // cached is a generic.StorageDecorator with upstream's watch cache, which serves watches and most reads from memory.

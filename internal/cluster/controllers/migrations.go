@@ -33,7 +33,7 @@ func (b *builder) migrations(graph *garbagecollector.GraphBuilder) {
 }
 
 // newestWrites gives each list the version of the newest object of its kind. A migration waits until an informer has
-// reached that version. Without a watch cache there are no bookmarks, so it would never reach the store's own.
+// reached that version. It would reach the store's own only with the next bookmark, a minute or two later.
 type newestWrites struct{ metadata.Interface }
 
 func (n newestWrites) Resource(kind schema.GroupVersionResource) metadata.Getter {

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -178,6 +179,7 @@ func etcdConfig(cfg Config, f *failure) *embed.Config {
 	c.QuotaBackendBytes = -1 // see meter
 	c.MaxWalFiles = 0        // see startPurging
 	c.MaxTxnOps = maxTxnOps
+	c.WatchProgressNotifyInterval = time.Minute // as often as a watch cache sends bookmarks
 	// etcd keeps log entries in memory for slow followers, and here there are none.
 	c.SnapshotCount, c.SnapshotCatchUpEntries = 2000, 5
 	c.ZapLoggerBuilder = embed.NewZapLoggerBuilder(newLog(cfg.Log, f))
