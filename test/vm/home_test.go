@@ -224,7 +224,8 @@ func startAfterDockerWithoutIPv6(t *testing.T, m machine) {
 	dockerServes(t, m)
 }
 
-// TestUnderSystemd changes the nodes of a cluster that a unit runs, and resolves its names with systemd-resolved.
+// TestUnderSystemd changes the nodes of a cluster that a unit runs, fails to replace it, and resolves its names with
+// systemd-resolved.
 func TestUnderSystemd(t *testing.T) {
 	onEach(t, []guest.System{guest.Debian12}, []string{"busybox"}, step{"start", func(t *testing.T, m machine) {
 		m.Run(t, "sudo minato up --detach --nodes 1 --lan-access --lan-zone home.arpa", "ready in")
@@ -238,6 +239,14 @@ func TestUnderSystemd(t *testing.T) {
 			m.Run(t, "sudo minato node add; k get nodes -o name", "node/node2\n$")
 			m.Run(t, "sudo minato node remove node2; k get nodes -o name", "removed\nnode/node1\n$")
 		})
+		servesPods(t, m)
+	}}, step{"an upgrade that fails", func(t *testing.T, m machine) {
+		m.unchanged(t, "pgrep -f '^httpd'", func() {
+			m.Run(t, "sudo dpkg --install /mnt/minato.deb; ! sudo minato up --replace --detach --registry-port 22",
+				"the former program runs the cluster again")
+			servesPods(t, m)
+		})
+		rebootCleanly(t, m)
 		servesPods(t, m)
 	}}, step{"names", func(t *testing.T, m machine) {
 		m.Run(t, `printf '[Resolve]\nDNS=192.168.3.33\nDomains=~home.arpa\n' | sudo tee /etc/systemd/resolved.conf
