@@ -160,7 +160,8 @@ func (r *Recorder) next() (e *entry, wait time.Duration) {
 		if wait = time.Until(r.queue[0].due); wait > 0 {
 			return nil, wait
 		}
-		if e, r.queue = r.queue[0], r.queue[1:]; r.seen[e.observer][e.about][e.Problem] == e {
+		e, r.queue[0], r.queue = r.queue[0], nil, r.queue[1:] // the array would keep it
+		if r.seen[e.observer][e.about][e.Problem] == e {
 			return e, 0
 		}
 	}
