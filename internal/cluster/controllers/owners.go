@@ -10,7 +10,7 @@ import (
 	"k8s.io/utils/lru"
 )
 
-// forgetOwners empties the garbage collector's cache of deleted owners whenever it finds no work waiting. The cache only
+// forgetOwners empties the garbage collector's cache of deleted owners while no work is waiting. The cache only
 // saves requests, and its 500 entries would keep megabytes of pages from the last burst.
 func forgetOwners(ctx context.Context, absent *garbagecollector.ReferenceCache, waiting func() int) {
 	if entries := entriesOf(absent); entries != nil {
