@@ -423,3 +423,19 @@ func TestNodesAnswerNodePortsWhereThePolicySays(t *testing.T) {
 		}
 	}
 }
+
+func TestTheLastOfManyServicesKeepsItsAddress(t *testing.T) {
+	var all []*source.ServiceObject
+	for i := range 200 {
+		all = append(all, source.Service(newService(fmt.Sprint("s", i), fmt.Sprint("10.96.1.", i), "")))
+	}
+	b := complete(all...)
+	b.Update(func(b *source.Batch) { b.Services.Replace(all[:1]) }) // the maps shrink
+	b.Update(func(b *source.Batch) { b.Services.Set(source.Service(newService("rival", "10.96.2.1", "10.96.1.0"))) })
+	if s := b.Current(); s.Len() != 2 || len(s.Service(web("rival")).Frontends) != 1 {
+		t.Errorf("the rival must get only its ClusterIP:\n%s", text(s))
+	}
+	if b.Update(func(b *source.Batch) { b.Services.Replace(nil) }); b.Current().Len() != 0 {
+		t.Errorf("Services are left:\n%s", text(b.Current()))
+	}
+}
