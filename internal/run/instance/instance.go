@@ -152,7 +152,7 @@ func (i Instance) MakeDirs() error {
 	if err := os.MkdirAll(i.RunDir, 0o755); err != nil {
 		return fmt.Errorf("make the run folder: %w", err)
 	}
-	if _, last := i.lastStateDir(); last != nil && i.locked() {
+	if path, last := i.lastStateDir(); last != nil && path != i.StateDir && i.locked() {
 		return nil // this path may be a link that does not last
 	}
 	if err := os.WriteFile(i.inRun(stateDirFile), []byte(i.StateDir), 0o644); err != nil {
