@@ -223,4 +223,8 @@ func TestAMistypedStateFolderLeavesTheClusterAlone(t *testing.T) {
 	wantRefusals()
 	w.Kill(t) // containerd goes on
 	wantRefusals()
+
+	link := filepath.Join(t.TempDir(), "link")
+	w.Must(t, "ln", "-s", w.StateDir, link)
+	wantText(t, w.Shell("/", w.Minato+" up --detach --name "+w.Name+" --state-dir "+link).Stderr, "state in "+w.StateDir)
 }

@@ -68,7 +68,7 @@ func New(name, stateDir string) (Instance, error) {
 		if err != nil {
 			return Instance{}, fmt.Errorf("find --state-dir: %w", err)
 		}
-		i.StateDir = abs
+		i.StateDir = i.usualPath(abs)
 	case err == nil:
 		i.StateDir = string(known)
 	default:
@@ -152,9 +152,6 @@ func (i Instance) MakeDirs() error {
 	if err := os.MkdirAll(i.RunDir, 0o755); err != nil {
 		return fmt.Errorf("make the run folder: %w", err)
 	}
-	if path, last := i.lastStateDir(); last != nil && path != i.StateDir && i.locked() {
-		return nil // this path may be a link that does not last
-	}
 	if err := os.WriteFile(i.inRun(stateDirFile), []byte(i.StateDir), 0o644); err != nil {
 		return fmt.Errorf("remember the state folder: %w", err)
 	}
@@ -164,11 +161,20 @@ func (i Instance) MakeDirs() error {
 // CheckStateDir fails if the instance's process or its pods run with another state folder.
 func (i Instance) CheckStateDir(podsRun bool) error {
 	path, last := i.lastStateDir()
-	if ours, _ := os.Stat(i.StateDir); last == nil || os.SameFile(last, ours) || !podsRun && !i.locked() {
+	if last == nil || i.usualPath(i.StateDir) == path || !podsRun && !i.locked() {
 		return nil
 	}
 	return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
 		ErrRunning, path)
+}
+
+// usualPath returns the path of the last start if dir is the same folder, because containerd is found by that path.
+func (i Instance) usualPath(dir string) string {
+	path, last := i.lastStateDir()
+	if folder, _ := os.Stat(dir); os.SameFile(last, folder) {
+		return path
+	}
+	return dir
 }
 
 // lastStateDir returns the state folder of the last start; nil if it is gone.

@@ -328,9 +328,11 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 	linked, mistyped := i, i
 	linked.StateDir, mistyped.StateDir = i.StateDir+"-link", i.StateDir+"x"
 	unlock, err := i.Lock()
-	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.MakeDirs(),
-		os.Remove(linked.StateDir)); err != nil {
+	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.CheckStateDir(true)); err != nil {
 		t.Fatal(err)
+	}
+	if got := i.usualPath(linked.StateDir); got != i.StateDir {
+		t.Errorf("a link to the folder becomes %s", got)
 	}
 	if err := mistyped.MakeDirs(); !errors.Is(err, ErrRunning) {
 		t.Errorf("while it runs: %v", err)
