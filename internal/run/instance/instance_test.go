@@ -334,6 +334,9 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 	if got := i.usualPath(linked.StateDir); got != i.StateDir {
 		t.Errorf("a link to the folder becomes %s", got)
 	}
+	if err := linked.MakeDirs(); err != nil {
+		t.Errorf("through a link: %v", err)
+	}
 	if err := mistyped.MakeDirs(); !errors.Is(err, ErrRunning) {
 		t.Errorf("while it runs: %v", err)
 	}
