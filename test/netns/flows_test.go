@@ -14,7 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
+	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
@@ -353,10 +355,33 @@ func TestAConnectionThatBeganBeforeTheRulesGetsThrough(t *testing.T) {
 	w.run(w.outside, "sysctl -qw net.ipv4.ip_forward=0")
 	// A pod network masquerades, so the kernel tracks connections before minato has rules.
 	w.run(w.node, "iptables -t nat -A POSTROUTING -s 10.244.1.0/24 -o eth0 -j MASQUERADE")
-	client, connected := w.pod(6), make(chan error)
+	w.wantRescue(w.pod(6), "10.96.0.1:80")
+}
+
+// The first packet of a connection can pass the old table before routing, and the new one after it. Here, the old table
+// masquerades nothing, which leaves the same flow.
+func TestAConnectionThatMetTwoTablesGetsThrough(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.serve(5)
+	w.apply(w.service("web", 1, nil, "10.244.1.5"))
+	w.run(w.pod(5), "ip route add blackhole "+outsideAddr)
+	need.Program(t, "nft")
+	w.run(w.node, "nft flush chain ip minato postrouting")
+	var err error
+	if w.dp, err = kernel.Open(kernel.Config{Netns: w.node, AffinityClients: 7}); err != nil {
+		t.Fatal(err)
+	}
+	defer w.dp.Close()
+	w.wantRescue(w.outside, nodeAddr+":30001")
+}
+
+// wantRescue begins a connection that gets no answer, and wants it to succeed once its Service is programmed.
+func (w *world) wantRescue(client netns.NS, at string) {
+	t, connected := w.t, make(chan error)
 	go func() {
 		connected <- client.Do(func() error {
-			conn, err := net.DialTimeout("tcp", "10.96.0.1:80", time.Minute)
+			conn, err := net.DialTimeout("tcp", at, time.Minute)
 			if err == nil {
 				conn.Close()
 			}

@@ -17,7 +17,7 @@
 // For TCP there are two exceptions. When a node dies, its endpoints disappear without terminating. A client that waits
 // for an answer from such an endpoint sends its SYN again, and the flow still leads to the dead endpoint. For two
 // minutes, the same happens to another client that gets the same port. Run deletes such unanswered flows, and those
-// that began before the node had rules.
+// that began before the node had rules, or while they were replaced.
 //
 // And a flow stays established for up to five minutes if its reset has crossed a packet of the other end. A new
 // connection from the same port follows it. Run deletes such flows when their endpoint has terminated.
@@ -62,12 +62,12 @@ type Cleaner struct {
 	stale   map[model.ServiceName]bool // Services whose flows have to be checked
 	ended   map[destination]bool       // frontends that the kernel may no longer have
 	lost    map[model.ServiceName]unanswered
-	pending map[model.ServiceName]bool      // Services that could not be programmed yet
-	work    wake.Signal                     // for Run: lost has new entries
-	waiting []nfnl.Flow                     // stale, but maybe about to be answered
-	late    wake.Signal                     // for Run: waiting has new entries
-	opened  map[nfnl.Family]*model.Snapshot // see Opened
-	early   wake.Signal                     // for Run: opened has new entries
+	pending map[model.ServiceName]bool // Services that could not be programmed yet
+	work    wake.Signal                // for Run: lost has new entries
+	waiting []nfnl.Flow                // stale, but maybe about to be answered
+	late    wake.Signal                // for Run: waiting has new entries
+	opened  map[nfnl.Family]Frontends  // see Opened
+	early   wake.Signal                // for Run: opened has new entries
 
 	terminated  map[netip.AddrPort]time.Time // TCP endpoints, and when they were removed
 	termination wake.Signal                  // for Run: terminated has entries
@@ -82,7 +82,7 @@ func New(t Table, ns netns.NS, log *slog.Logger) *Cleaner {
 		deleted: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
 			Help: "Flows to endpoints that are gone, deleted."}, []string{"ip_family"}),
 		stale: map[model.ServiceName]bool{}, ended: map[destination]bool{}, lost: map[model.ServiceName]unanswered{},
-		opened: map[nfnl.Family]*model.Snapshot{}, work: wake.New(), late: wake.New(), early: wake.New(),
+		opened: map[nfnl.Family]Frontends{}, work: wake.New(), late: wake.New(), early: wake.New(),
 		terminated: map[netip.AddrPort]time.Time{}, termination: wake.New()}
 }
 

@@ -5,63 +5,74 @@ package conntrack
 import (
 	"context"
 	"errors"
-	"net/netip"
 
+	"minato/internal/dataplane/nftables"
 	"minato/internal/model"
 	"minato/internal/sys/nfnl"
 	"minato/internal/sys/wake"
 )
 
-// Opened records that a new table has got the Services of a snapshot, as after a boot or a flush of the rules. TCP
-// flows from before it are not translated. For two minutes, each would fail every connection from the same port.
-func (c *Cleaner) Opened(s *model.Snapshot, f nfnl.Family) {
+// Frontends reports whether a table masquerades the connections with a key, and whether it has that frontend.
+type Frontends func(nftables.Key) (masquerades, ok bool)
+
+// Opened records that a new table has got all Services: after a boot, a flush of the rules, or in place of another
+// version's table. Flows from before it are not translated. Neither is one whose first packet met parts of both tables,
+// or it is not masqueraded. For two minutes, each would fail every connection from the same port.
+func (c *Cleaner) Opened(f nfnl.Family, frontends Frontends) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.opened[f] = s
+	c.opened[f] = frontends
 	c.early.Notify()
 }
 
+// deleteEarly also works once when ctx ends, because the next process cannot know that the table is new.
 func (c *Cleaner) deleteEarly(ctx context.Context, t Table) {
-	for {
+	for ended := false; !ended; {
 		select {
 		case <-ctx.Done():
-			return
 		case <-c.early:
 		}
-		if wake.Sleep(ctx, searchRest) != nil { // for packets that have passed the hook already
-			return
-		}
+		ended = wake.Sleep(ctx, searchRest) != nil // for packets that have passed the hook already
 		c.mu.Lock()
 		opened := c.opened
-		c.opened = map[nfnl.Family]*model.Snapshot{}
+		c.opened = map[nfnl.Family]Frontends{}
 		c.mu.Unlock()
-		for family, s := range opened {
-			if err := c.deleteUntranslated(t, family, s); err != nil {
+		for family, frontends := range opened {
+			if err := c.deleteAstray(t, family, frontends); err != nil {
 				c.log.Warn("connections from before the rules may wait for an answer", "error", err)
 			}
 		}
 	}
 }
 
-// deleteUntranslated deletes the unanswered TCP flows to frontends that were not translated. It leaves out NodePorts,
-// because the node itself has refused those connections.
-func (c *Cleaner) deleteUntranslated(t Table, family nfnl.Family, s *model.Snapshot) error {
-	waiting := map[netip.AddrPort][]nfnl.Flow{}
-	err := t.Flows(family, uint8(model.TCP), func(f nfnl.Flow) {
-		if f.State == nfnl.SYNSent && f.ReplySrc == f.Dst {
-			waiting[f.Dst] = append(waiting[f.Dst], f)
-		}
-	})
-	if len(waiting) == 0 {
-		return err
-	}
-	for svc := range s.Services() {
-		for _, f := range svc.Frontends {
-			if !svc.Proxied || f.Protocol != model.TCP {
-				continue
+// deleteAstray deletes the unanswered flows to frontends that lack a translation.
+func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends Frontends) (err error) {
+	untranslated, unmasqueraded := map[nftables.Key][]nfnl.Flow{}, map[nftables.Key][]nfnl.Flow{}
+	for _, p := range []model.Protocol{model.TCP, model.UDP, model.SCTP} {
+		err = errors.Join(err, t.Flows(family, uint8(p), func(f nfnl.Flow) {
+			// A flow does not tell its scope. A frontend that masquerades pods does so with all clients.
+			k := nftables.Key{Scope: model.Inside, Addr: f.Dst.Addr(), Protocol: p, Port: f.Dst.Port()}
+			switch {
+			case !f.Unanswered():
+			case f.ReplySrc == f.Dst:
+				untranslated[k] = append(untranslated[k], f)
+			case f.ReplyDst == f.Src:
+				unmasqueraded[k] = append(unmasqueraded[k], f)
 			}
-			err = errors.Join(err, c.deleteAll(t, waiting[f.Addr]))
-			delete(waiting, f.Addr)
+		}))
+	}
+	for k, flows := range untranslated { // at a NodePort, the node itself has refused them
+		if _, ok := frontends(k); ok {
+			err = errors.Join(err, c.deleteAll(t, flows))
+		}
+	}
+	for k, flows := range unmasqueraded {
+		masquerades, ok := frontends(k)
+		if !ok {
+			masquerades, _ = frontends(k.AtAllAddrs())
+		}
+		if masquerades {
+			err = errors.Join(err, c.deleteAll(t, flows))
 		}
 	}
 	return err

@@ -143,7 +143,7 @@ func Open(cfg Config) (*Applier, error) {
 			if conn, real := cfg.Kernel.(*nfnl.Conn); real {
 				r = r.For(conn)
 			}
-			a.tables = append(a.tables, newTable(a.kernel, r, a.flows.End))
+			a.tables = append(a.tables, newTable(a.kernel, r, a.flows.End, func() { a.flows.Opened(f.ID, a.masquerades) }))
 		}
 	}
 	if err := errors.Join(a.readAddrs(), a.observe()); err != nil {

@@ -32,6 +32,11 @@ func (a *Applier) Lookup(k nftables.Key) (Answer, bool) {
 	return a.lookup(k)
 }
 
+func (a *Applier) masquerades(k nftables.Key) (masquerades, ok bool) {
+	answer, ok := a.Lookup(k)
+	return answer.Masquerade, ok
+}
+
 func (a *Applier) lookup(k nftables.Key) (Answer, bool) {
 	if t := a.table(k); t != nil {
 		return t.lookup(k)

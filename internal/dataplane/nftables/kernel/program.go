@@ -83,13 +83,13 @@ func (a *Applier) program(ctx context.Context, next *model.Snapshot, call *progr
 	}
 	a.dirty = r.failedNames()
 	if next.Complete {
-		err = a.finishTables(next)
+		err = a.finishTables()
 	}
 	return r.failed, err
 }
 
 // finishTables writes the service ranges of new tables, now that these have all Services.
-func (a *Applier) finishTables(next *model.Snapshot) error {
+func (a *Applier) finishTables() error {
 	for _, t := range a.tables {
 		if !t.unfinished {
 			continue
@@ -99,7 +99,7 @@ func (a *Applier) finishTables(next *model.Snapshot) error {
 			a.lost = true
 			return err
 		}
-		a.flows.Opened(next, t.ID)
+		t.opened()
 	}
 	return nil
 }

@@ -29,10 +29,11 @@ type table struct {
 	addrs      []netip.Prefix                   // of the machine; only with NoFib
 	clients    clients
 	ended      func(nftables.Key) // called for each frontend that was deleted or replaced
+	opened     func()             // called when a new table has all Services
 }
 
-func newTable(k Kernel, r rules.Table, ended func(nftables.Key)) *table {
-	t := &table{live: live{r, k}, ended: ended}
+func newTable(k Kernel, r rules.Table, ended func(nftables.Key), opened func()) *table {
+	t := &table{live: live{r, k}, ended: ended, opened: opened}
 	t.reset()
 	return t
 }
@@ -96,6 +97,7 @@ func (t *table) replace(changes *assign.Batch) error {
 	for step, o := range steps {
 		t.committed(changes, assign.Step(step), o)
 	}
+	t.opened()
 	return nil
 }
 
