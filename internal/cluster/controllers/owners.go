@@ -8,6 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/kubernetes/pkg/controller/garbagecollector"
 	"k8s.io/utils/lru"
+
+	"minato/internal/cluster/private"
 )
 
 // forgetOwners empties the garbage collector's cache of deleted owners while no work is waiting. The cache only
@@ -25,9 +27,9 @@ func forgetOwners(ctx context.Context, absent *garbagecollector.ReferenceCache, 
 
 // entriesOf returns a private field, which has its own lock; nil if upstream has changed it.
 func entriesOf(c *garbagecollector.ReferenceCache) *lru.Cache {
-	field := reflect.ValueOf(c).Elem().FieldByName("cache")
-	if !field.IsValid() || field.Type() != reflect.TypeFor[*lru.Cache]() {
+	var field **lru.Cache
+	if private.Find(reflect.ValueOf(c).Elem(), "cache", &field) != nil {
 		return nil
 	}
-	return (*lru.Cache)(field.UnsafePointer())
+	return *field
 }
