@@ -15,7 +15,7 @@ func needControl(inst instance.Instance) error {
 	if err := needRoot(); err != nil {
 		return err
 	}
-	return inst.CheckStateDir(teardown.PodsRun(inst.Name))
+	return inst.CheckStateDir(teardown.PodsRun)
 }
 
 // needRoot refuses a command early, before it has changed anything.

@@ -129,7 +129,7 @@ func (i Instance) KubeContext() string {
 // MakeDirs creates the state and run folders, and records the path of the state folder in the run folder. It refuses a
 // state folder that contains files of other programs, and a second one for an instance that runs.
 func (i Instance) MakeDirs() error {
-	if err := i.CheckStateDir(false); err != nil {
+	if err := i.CheckStateDir(nil); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(i.StateDir, 0o700); err != nil {
@@ -158,10 +158,10 @@ func (i Instance) MakeDirs() error {
 	return nil
 }
 
-// CheckStateDir fails if the instance's process or its pods run with another state folder.
-func (i Instance) CheckStateDir(podsRun bool) error {
-	path, last := i.lastStateDir()
-	if last == nil || i.usualPath(i.StateDir) == path || !podsRun && !i.locked() {
+// CheckStateDir fails if the instance's process or its pods run with another state folder. podsRun may be nil.
+func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
+	path, same := i.lastStateDir(i.StateDir)
+	if path == "" || same || !i.locked() && (podsRun == nil || !podsRun(i.Name)) {
 		return nil
 	}
 	return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
@@ -170,18 +170,21 @@ func (i Instance) CheckStateDir(podsRun bool) error {
 
 // usualPath returns the path of the last start if dir is the same folder, because containerd is found by that path.
 func (i Instance) usualPath(dir string) string {
-	path, last := i.lastStateDir()
-	if folder, _ := os.Stat(dir); os.SameFile(last, folder) {
+	if path, same := i.lastStateDir(dir); same {
 		return path
 	}
 	return dir
 }
 
-// lastStateDir returns the state folder of the last start; nil if it is gone.
-func (i Instance) lastStateDir() (string, fs.FileInfo) {
-	path, _ := os.ReadFile(i.inRun(stateDirFile))
-	folder, _ := os.Stat(string(path))
-	return string(path), folder
+// lastStateDir returns the state folder of the last start, unless it is gone, and whether dir is that folder.
+func (i Instance) lastStateDir(dir string) (path string, same bool) {
+	record, _ := os.ReadFile(i.inRun(stateDirFile))
+	last, err := os.Stat(string(record))
+	if err != nil {
+		return "", false
+	}
+	folder, _ := os.Stat(dir)
+	return string(record), os.SameFile(last, folder)
 }
 
 func (i Instance) locked() bool {

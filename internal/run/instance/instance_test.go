@@ -328,7 +328,8 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 	linked, mistyped := i, i
 	linked.StateDir, mistyped.StateDir = i.StateDir+"-link", i.StateDir+"x"
 	unlock, err := i.Lock()
-	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.CheckStateDir(true)); err != nil {
+	podsRun := func(string) bool { return true }
+	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.CheckStateDir(podsRun)); err != nil {
 		t.Fatal(err)
 	}
 	if got := i.usualPath(linked.StateDir); got != i.StateDir {
