@@ -281,7 +281,6 @@ require (
 replace minato => ../..
 
 tool (
-	go.etcd.io/etcd/server/v3
 	minato/cmd/minato-agent
 	minato/deploy/image
 )

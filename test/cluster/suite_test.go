@@ -27,6 +27,7 @@ var (
 // suitePrograms are built for TestConformance alone, beside the tools of go.mod.
 var suitePrograms = []string{
 	"github.com/onsi/ginkgo/v2/ginkgo",
+	"go.etcd.io/etcd/server/v3",
 	"k8s.io/kubernetes/cmd/kubectl", // of the same version as the specs
 	"k8s.io/kubernetes/test/images/agnhost",
 	"k8s.io/kubernetes/test/images/nonewprivs",
