@@ -21,8 +21,10 @@ type Frontends func(nftables.Key) (masquerades, ok bool)
 func (c *Cleaner) Opened(f nfnl.Family, frontends Frontends) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.opened[f] = frontends
-	c.early.Notify()
+	if c.table != nil {
+		c.opened[f] = frontends
+		c.early.Notify()
+	}
 }
 
 // deleteEarly also works once when ctx ends, because the next process cannot know that the table is new.
