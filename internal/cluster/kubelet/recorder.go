@@ -4,7 +4,6 @@ package kubelet
 
 import (
 	"context"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -13,6 +12,8 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
+
+	"minato/internal/cluster/recording"
 )
 
 // recorder records Events about a node and its pods.
@@ -29,43 +30,14 @@ func newRecorder(node string) *recorder {
 func (r *recorder) start(ctx context.Context, client kubernetes.Interface) (stop func()) {
 	broadcaster := record.NewBroadcaster(record.WithContext(ctx))
 	ctx, cancel := context.WithCancel(ctx)
-	recordUntil(ctx, broadcaster, &typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
+	sink := &typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")}
+	recording.Forgetful(ctx, broadcaster).StartRecordingToSink(sink)
 	r.EventRecorderLogger = broadcaster.NewRecorder(scheme.Scheme,
 		v1.EventSource{Component: "kubelet", Host: r.node.Name})
 	return func() {
 		cancel()
 		broadcaster.Shutdown()
 	}
-}
-
-// quietTime is how long upstream combines similar Events.
-const quietTime = 10 * time.Minute
-
-// recordUntil sends Events to sink until ctx ends. Upstream remembers thousands of Events for ever, to count their
-// repetitions, and those of a burst of pods keep many pages of the heap. So it starts afresh after quietTime.
-func recordUntil(ctx context.Context, broadcaster record.EventBroadcaster, sink record.EventSink) {
-	recording, recorded := broadcaster.StartRecordingToSink(sink), make(chan struct{})
-	broadcaster.StartEventWatcher(func(*v1.Event) {
-		select {
-		case recorded <- struct{}{}:
-		case <-ctx.Done():
-		}
-	})
-	go func() { // ends with ctx
-		var quiet <-chan time.Time
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-recorded:
-				quiet = time.After(quietTime)
-			case <-quiet:
-				old := recording // both may get an Event now; the API keeps only one of a name
-				recording = broadcaster.StartRecordingToSink(sink)
-				old.Stop()
-			}
-		}
-	}()
 }
 
 // container records an Event about a container of a pod.

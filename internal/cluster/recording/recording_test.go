@@ -1,6 +1,4 @@
-//go:build linux
-
-package kubelet
+package recording
 
 import (
 	"slices"
@@ -16,17 +14,21 @@ import (
 	"k8s.io/client-go/tools/record"
 )
 
-func TestRepeatedEventsAreCountedUntilTheNodeWasQuiet(t *testing.T) {
+func TestRepeatedEventsAreCountedUntilTheirSourceWasQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client, r := fake.NewSimpleClientset(), newRecorder("node1")
+		client, node := fake.NewSimpleClientset(), &v1.ObjectReference{Kind: "Node", Name: "node1"}
 		sink := &typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("default")}
 		broadcaster := record.NewBroadcaster(record.WithContext(t.Context()))
-		recordUntil(t.Context(), broadcaster, sink)
+		recording := Forgetful(t.Context(), broadcaster).StartRecordingToSink(sink)
 		events := broadcaster.NewRecorder(scheme.Scheme, v1.EventSource{})
 		for _, pause := range []time.Duration{quietTime - 1, quietTime - 1, quietTime + 1, time.Second, time.Second} {
-			events.Event(r.node, v1.EventTypeNormal, "Reason", "text")
+			events.Event(node, v1.EventTypeNormal, "Reason", "text")
 			time.Sleep(pause)
 		}
+		recording.Stop()
+		synctest.Wait()
+		events.Event(node, v1.EventTypeNormal, "TooLate", "text")
+		synctest.Wait()
 		list, err := client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{})
 		if err != nil {
 			t.Fatal(err)
