@@ -23,11 +23,6 @@ type Flow struct {
 	Unacknowledged     bool           // one end of TCP has sent data that the other has not acknowledged
 }
 
-// Unanswered reports whether the flow still waits for the first packet of its destination.
-func (f Flow) Unanswered() bool {
-	return f.State == SYNSent || f.State == Unreplied || f.State == sctpInit
-}
-
 // Constants of linux/netfilter/nfnetlink_conntrack.h that are missing in golang.org/x/sys.
 const (
 	conntrack = unix.NFNL_SUBSYS_CTNETLINK << 8
@@ -175,14 +170,11 @@ const (
 	Replied   = "replied"
 )
 
-// sctpInit is the state of an association until its INIT is acknowledged.
-const sctpInit = "closed"
-
 // The states of enum tcp_conntrack and enum sctp_conntrack.
 var (
 	tcpStates = []string{"none", SYNSent, "syn received", Established, "fin wait", "close wait", "last ack",
 		"time wait", "close", SYNSent}
-	sctpStates = []string{"none", sctpInit, "cookie wait", "cookie echoed", "established", "shutdown sent",
+	sctpStates = []string{"none", "closed", "cookie wait", "cookie echoed", "established", "shutdown sent",
 		"shutdown received", "shutdown ack sent", "heartbeat sent"}
 )
 

@@ -237,42 +237,36 @@ func TestConnectionsFromBeforeTheRulesAreForgotten(t *testing.T) {
 // The process ends right after the replacement, as when its start fails.
 func TestFlowsThatAReplacementLedAstrayAreForgotten(t *testing.T) {
 	const client, node, endpoint = "192.0.2.7:40000", "172.30.0.11:50000", "10.244.2.3:8080"
+	const clusterIP, nodePort, pod = "10.96.0.1:80", "172.30.0.11:30001", "10.244.2.3:40000"
 	for _, c := range []struct {
-		name                   string
-		to, translated, source string
-		answered, kept         bool
+		name, from, to, translated, seenFrom, state string
+		kept                                        bool
 	}{
-		{"not translated", "10.96.0.1:80", "10.96.0.1:80", client, false, false},
-		{"not masqueraded", "172.30.0.11:30001", endpoint, client, false, false},
-		{"answered all the same", "172.30.0.11:30001", endpoint, client, true, true},
-		{"masqueraded", "172.30.0.11:30001", endpoint, node, false, true},
-		{"needs no masquerading", "10.96.0.1:80", endpoint, client, false, true},
-		{"of another program", "172.30.0.11:8080", endpoint, client, false, true},
-		{"to another machine", "192.0.2.1:30001", "192.0.2.1:30001", client, false, true},
+		{"not translated", client, clusterIP, clusterIP, client, nfnl.SYNSent, false},
+		{"not translated, on its way out", client, clusterIP, clusterIP, node, nfnl.SYNSent, false},
+		{"not masqueraded", client, nodePort, endpoint, client, nfnl.SYNSent, false},
+		{"not masqueraded to itself", pod, clusterIP, endpoint, pod, nfnl.SYNSent, false},
+		{"answered all the same", client, nodePort, endpoint, client, nfnl.Established, true},
+		{"masqueraded", client, nodePort, endpoint, node, nfnl.SYNSent, true},
+		{"masqueraded to itself", pod, clusterIP, endpoint, node, nfnl.SYNSent, true},
+		{"needs no masquerading", "10.244.1.9:40000", clusterIP, endpoint, "10.244.1.9:40000", nfnl.SYNSent, true},
+		{"to a host port", client, "172.30.0.11:8080", endpoint, client, nfnl.SYNSent, true},
+		{"translated by another program", client, "192.0.2.1:30001", "172.17.0.2:80", client, nfnl.SYNSent, true},
+		{"to another machine", client, "192.0.2.1:30001", "192.0.2.1:30001", client, nfnl.SYNSent, true},
 	} {
-		for protocol, states := range map[model.Protocol]map[bool]string{
-			model.TCP:  {false: nfnl.SYNSent, true: nfnl.Established},
-			model.UDP:  {false: nfnl.Unreplied, true: nfnl.Replied},
-			model.SCTP: {false: "closed", true: "cookie wait"},
-		} {
-			for _, agent := range []*model.ProxySettings{nil, {}} {
-				k, ct, self := nfnltest.New(), &flows{}, node1()
-				s := snapshot(of(protocol, web("a", 1, "10.244.2.3")))
-				apply(t, open(t, k), s)
-				a, err := kernel.Open(kernel.Config{Kernel: k, Conntrack: ct, AffinityClients: 7, AllAddrs: agent != nil})
-				if err != nil {
-					t.Fatal(err)
-				}
-				self.Proxy = agent
-				apply(t, a, s.On(self))
-				at := netip.MustParseAddrPort
-				ct.flows = []nfnl.Flow{{Family: nfnl.IPv4, Protocol: uint8(protocol), State: states[c.answered],
-					Src: at(client), Dst: at(c.to), ReplySrc: at(c.translated), ReplyDst: at(c.source)}}
-				ctx, cancel := context.WithCancel(t.Context())
-				cancel()
-				if err := a.Run(ctx); err != nil || (len(ct.flows) == 1) != c.kept {
-					t.Errorf("%s, %s, agent %t: left are %v; %v", c.name, protocol, agent != nil, ct.flows, err)
-				}
+		for _, agent := range []*model.ProxySettings{nil, {}} {
+			k, self, s, at := nfnltest.New(), node1(), snapshot(web("a", 1, "10.244.2.3")), netip.MustParseAddrPort
+			apply(t, open(t, k), s)
+			ct := &flows{flows: []nfnl.Flow{{Family: nfnl.IPv4, Protocol: uint8(model.TCP), State: c.state,
+				Src: at(c.from), Dst: at(c.to), ReplySrc: at(c.translated), ReplyDst: at(c.seenFrom)}}}
+			a, err := kernel.Open(kernel.Config{Kernel: k, Conntrack: ct, AffinityClients: 7, AllAddrs: agent != nil})
+			if err != nil {
+				t.Fatal(err)
+			}
+			self.Proxy = agent
+			apply(t, a, s.On(self))
+			if err := a.Close(); err != nil || (len(ct.flows) == 1) != c.kept {
+				t.Errorf("%s, agent %t: left are %v; %v", c.name, agent != nil, ct.flows, err)
 			}
 		}
 	}

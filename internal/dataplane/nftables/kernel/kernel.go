@@ -143,7 +143,7 @@ func Open(cfg Config) (*Applier, error) {
 			if conn, real := cfg.Kernel.(*nfnl.Conn); real {
 				r = r.For(conn)
 			}
-			a.tables = append(a.tables, newTable(a.kernel, r, a.flows.End, func() { a.flows.Opened(f.ID, a.masquerades) }))
+			a.tables = append(a.tables, newTable(a.kernel, r, a.flows.End, func() { a.flows.Opened(f.ID, a.frontends) }))
 		}
 	}
 	if err := errors.Join(a.readAddrs(), a.observe()); err != nil {
@@ -220,6 +220,7 @@ func (a *Applier) Run(ctx context.Context) error {
 
 // Close closes the socket. The tables stay and keep working.
 func (a *Applier) Close() error {
+	a.flows.Finish()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.kernel.Close()

@@ -32,9 +32,13 @@ func (a *Applier) Lookup(k nftables.Key) (Answer, bool) {
 	return a.lookup(k)
 }
 
-func (a *Applier) masquerades(k nftables.Key) (masquerades, ok bool) {
+// frontends implements conntrack.Frontends.
+func (a *Applier) frontends(k nftables.Key) (masqueraded []netip.AddrPort, ok bool) {
 	answer, ok := a.Lookup(k)
-	return answer.Masquerade, ok
+	if !answer.Masquerade {
+		return nil, ok
+	}
+	return answer.Endpoints, ok
 }
 
 func (a *Applier) lookup(k nftables.Key) (Answer, bool) {
