@@ -1,6 +1,7 @@
 package controllers
 
 import (
+	"reflect"
 	"testing"
 
 	"k8s.io/kubernetes/pkg/controller/cronjob"
@@ -11,27 +12,32 @@ import (
 	"k8s.io/kubernetes/pkg/controller/endpointslicemirroring"
 	"k8s.io/kubernetes/pkg/controller/job"
 	"k8s.io/kubernetes/pkg/controller/replicaset"
+	"k8s.io/kubernetes/pkg/controller/replication"
 	"k8s.io/kubernetes/pkg/controller/statefulset"
 )
 
 func TestControllersCanForgetTheirEvents(t *testing.T) {
-	ctx := t.Context()
-	for name, found := range map[string]bool{
-		"cronjob":                forgetEvents(ctx, new(cronjob.ControllerV2)),
-		"daemon":                 forgetEvents(ctx, new(daemon.DaemonSetsController)),
-		"deployment":             forgetEvents(ctx, new(deployment.DeploymentController)),
-		"endpoint":               forgetEvents(ctx, new(endpoint.Controller)),
-		"endpointslice":          forgetEvents(ctx, new(endpointslice.Controller)),
-		"endpointslicemirroring": forgetEvents(ctx, new(endpointslicemirroring.Controller)),
-		"job":                    forgetEvents(ctx, new(job.Controller)),
-		"replicaset":             forgetEvents(ctx, new(replicaset.ReplicaSetController)),
-		"statefulset":            forgetEvents(ctx, new(statefulset.StatefulSetController)),
+	for name, changed := range map[string]bool{
+		"cronjob":                isChanged[cronjob.ControllerV2](t),
+		"daemon":                 isChanged[daemon.DaemonSetsController](t),
+		"deployment":             isChanged[deployment.DeploymentController](t),
+		"endpoint":               isChanged[endpoint.Controller](t),
+		"endpointslice":          isChanged[endpointslice.Controller](t),
+		"endpointslicemirroring": isChanged[endpointslicemirroring.Controller](t),
+		"job":                    isChanged[job.Controller](t),
+		"replicaset":             isChanged[replicaset.ReplicaSetController](t),
+		"replication":            isChanged[replication.ReplicationManager](t),
+		"statefulset":            isChanged[statefulset.StatefulSetController](t),
 	} {
-		if !found {
+		if !changed {
 			t.Errorf("upstream's controller %s has other fields", name)
 		}
 	}
-	if forgetEvents[job.Controller](ctx, nil) {
-		t.Error("a controller whose constructor has failed was changed")
-	}
+}
+
+func isChanged[C any](t *testing.T) bool {
+	forgetEvents[C](t.Context(), nil) // as after a constructor's error
+	controller := new(C)
+	forgetEvents(t.Context(), controller)
+	return !reflect.ValueOf(controller).Elem().IsZero()
 }

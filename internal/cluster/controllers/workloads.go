@@ -34,6 +34,7 @@ func (b *builder) workloads(ctx context.Context) {
 
 	replications := replication.NewReplicationManager(ctx, pods, b.inf.Core().V1().ReplicationControllers(), b.client,
 		replication.BurstReplicas)
+	forgetEvents(ctx, replications)
 	b.add("replicationcontroller", nil, func(ctx context.Context) { replications.Run(ctx, workers) })
 
 	statefulSets := statefulset.NewStatefulSetController(ctx, pods, apps.StatefulSets(),
