@@ -243,7 +243,8 @@ func TestUnderSystemd(t *testing.T) {
 	}}, step{"another path for the state", func(t *testing.T, m machine) {
 		m.unchanged(t, "systemctl show minato -p MainPID; pgrep -f '^httpd'", func() {
 			m.Run(t, "! sudo minato down --state-dir /var/lib/mistyped", "with its state in /var/lib/minato/")
-			m.Run(t, "ln -s /var/lib/minato/* link; ! sudo minato up --detach --state-dir link", "already running; stop it")
+			m.Run(t, "ln -s /var/lib/minato/minato link; ! sudo minato up --detach --state-dir link",
+				"already running; stop it")
 		})
 	}}, step{"an upgrade that fails", func(t *testing.T, m machine) {
 		m.unchanged(t, "pgrep -f '^httpd'", func() {
