@@ -9,12 +9,14 @@ import (
 )
 
 // A busy program should collect once in calmCycle. For that, its garbage may grow to mostTimes its live heap, to
-// mostRoom, and to 1/roomShare of the usable memory.
+// mostRoom, and to 1/roomShare of the usable memory. It keeps that room through a pause of up to longestPause.
 const (
 	calmCycle = 4 * time.Second
 	mostTimes = 6
 	mostRoom  = 128 << 20
 	roomShare = 16
+
+	longestPause = 2 * time.Minute
 )
 
 // MakeRoomWhenBusy lets garbage pile up higher while the program allocates fast, until ctx ends. It returns at once.
@@ -48,20 +50,29 @@ func MakeRoomWhenBusy(ctx context.Context) {
 type pacer struct {
 	room                    uint64
 	percent                 int
-	at                      time.Time // of the last collection
-	allocated, live, forced uint64    // then
+	at                      time.Time     // of the last collection
+	allocated, live, forced uint64        // then
+	recent                  uint64        // about the bytes that were allocated in the calmCycle before it
+	paused                  time.Duration // since the last collection that was not forced
 }
 
 // next gives up the room only by halves, because load comes in waves. An idle program returns its memory all the same,
 // by collections that it forces.
+//
+// The load is an average over calmCycle. The time between two collections can be so short that any program looks busy,
+// and room that it does not need spreads its lasting objects over more pages.
 func (p *pacer) next(now time.Time, allocated, live, forced uint64) (percent int) {
-	fresh, took := allocated-p.allocated, max(now.Sub(p.at), time.Millisecond)
-	wanted := uint64(float64(fresh) * calmCycle.Seconds() / took.Seconds())
-	before := live * uint64(p.percent) / 100
+	fresh, took := allocated-p.allocated, now.Sub(p.at)
+	cycles := took.Seconds() / calmCycle.Seconds()
+	p.recent = uint64(float64(p.recent)*max(1-cycles, 0) + float64(fresh)/max(cycles, 1))
+	if p.paused += took; forced == p.forced {
+		p.paused = 0
+	}
+	wanted, before := p.recent, live*uint64(p.percent)/100
 	switch {
 	case live > p.live+fresh/8: // it reads objects, and the memory is needed for those
-		wanted = 0
-	case forced != p.forced:
+		wanted, p.recent = 0, 0
+	case forced != p.forced && p.paused <= longestPause:
 		wanted = max(wanted, before)
 	default:
 		wanted = max(wanted, before/2)

@@ -22,7 +22,7 @@ func TestOnlyABusyProgramGetsMoreRoom(t *testing.T) {
 		{"a tight limit of memory", 16, 40, 40, 50, 100},
 		{"one that reads many objects", 128, 20, 40, 50, 100},
 	} {
-		p := pacer{room: c.room * MB, live: c.before * MB, percent: usualPercent}
+		p := pacer{room: c.room * MB, live: c.before * MB, percent: usualPercent, recent: 4 * c.perSecond * MB}
 		if got := p.next(p.at.Add(time.Second), c.perSecond*MB, c.live*MB, 0); got != c.want {
 			t.Errorf("%s: GOGC is %d, want %d", c.name, got, c.want)
 		}
@@ -36,6 +36,46 @@ func TestTheRoomOutlastsAPauseButNotALowLoad(t *testing.T) {
 		if got := p.next(p.at.Add(time.Minute), p.allocated+live, live, uint64(min(i+1, 2))); got != want {
 			t.Errorf("after collection %d, GOGC is %d, want %d", i, got, want)
 		}
+	}
+}
+
+func TestTheRoomEndsInALongPause(t *testing.T) {
+	const live = 20 << 20
+	p := pacer{room: mostRoom, live: live, percent: 400}
+	for i, want := range []int{400, 200, 100, 100} {
+		if got := p.next(p.at.Add(longestWait), p.allocated+live/10, live, p.forced+1); got != want {
+			t.Errorf("after forced collection %d, GOGC is %d, want %d", i, got, want)
+		}
+	}
+}
+
+func TestCollectionsInQuickSuccessionAreNoLoad(t *testing.T) {
+	const live = 6 << 20
+	for _, c := range []struct {
+		name          string
+		after         time.Duration
+		fresh, forced uint64
+	}{
+		{"the second of two forced ones", 5 * time.Millisecond, 100 << 10, 1},
+		{"a short burst", 200 * time.Millisecond, live, 0},
+		{"a clock that has not moved", 0, 100 << 10, 1},
+	} {
+		p := pacer{room: mostRoom, live: live, percent: usualPercent}
+		if got := p.next(p.at.Add(c.after), c.fresh, live, c.forced); got != usualPercent {
+			t.Errorf("%s: GOGC is %d", c.name, got)
+		}
+	}
+}
+
+func TestASuddenLoadGetsAllRoomWithinFourCollections(t *testing.T) {
+	const live, perSecond = 10 << 20, 100 << 20
+	p := pacer{room: mostRoom, live: live, percent: usualPercent}
+	for range 4 {
+		fresh := live * uint64(p.percent) / 100
+		p.next(p.at.Add(time.Duration(fresh)*time.Second/perSecond), p.allocated+fresh, live, 0)
+	}
+	if p.percent != 100*mostTimes {
+		t.Errorf("GOGC is %d", p.percent)
 	}
 }
 
