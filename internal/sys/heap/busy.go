@@ -53,7 +53,7 @@ type pacer struct {
 	at                      time.Time     // of the last collection
 	allocated, live, forced uint64        // then
 	recent                  uint64        // about the bytes that were allocated in the calmCycle before it
-	paused                  time.Duration // since the last collection that was not forced
+	paused                  time.Duration // since the room was last used
 }
 
 // next gives up the room only by halves, because load comes in waves. An idle program returns its memory all the same,
@@ -65,12 +65,12 @@ func (p *pacer) next(now time.Time, allocated, live, forced uint64) (percent int
 	fresh, took := allocated-p.allocated, now.Sub(p.at)
 	cycles := took.Seconds() / calmCycle.Seconds()
 	p.recent = uint64(float64(p.recent)*max(1-cycles, 0) + float64(fresh)/max(cycles, 1))
-	if p.paused += took; forced == p.forced {
+	wanted, before := p.recent, live*uint64(p.percent)/100
+	if p.paused += took; forced == p.forced || fresh > before/4 { // a wave that fits in the room causes no collection
 		p.paused = 0
 	}
-	wanted, before := p.recent, live*uint64(p.percent)/100
 	switch {
-	case live > p.live+fresh/8: // it reads objects, and the memory is needed for those
+	case live > p.live+max(fresh, p.live)/8: // it reads objects, and the memory is needed for those
 		wanted, p.recent = 0, 0
 	case forced != p.forced && p.paused <= longestPause:
 		wanted = max(wanted, before)

@@ -49,6 +49,34 @@ func TestTheRoomEndsInALongPause(t *testing.T) {
 	}
 }
 
+func TestTheRoomAfterASeriesOfCollections(t *testing.T) {
+	const KB, MB = 1 << 10, 1 << 20
+	type collection struct {
+		after               time.Duration
+		fresh, kept, forced uint64
+	}
+	wave, idle := collection{time.Minute, 80 * MB, 0, 1}, collection{longestWait, MB, 0, 1}
+	for _, c := range []struct {
+		name        string
+		collections []collection
+		from, want  int
+	}{
+		{"waves that fit in it", []collection{wave, wave, wave, wave}, 600, 600},
+		{"two short pauses", []collection{idle, {calmCycle, 120 * MB, 0, 0}, idle}, 600, 600},
+		{"a new connection in a pause", []collection{idle, {time.Millisecond, 40 * KB, 20 * KB, 1}}, 600, 600},
+		{"reading objects is no load", []collection{{time.Second, 80 * MB, 20 * MB, 0}, {time.Second, MB, 0, 1}}, 400, 100},
+		{"slow allocation is no load", []collection{wave}, 100, 100},
+	} {
+		p := pacer{room: mostRoom, live: 20 * MB, percent: c.from}
+		for _, gc := range c.collections {
+			p.next(p.at.Add(gc.after), p.allocated+gc.fresh, p.live+gc.kept, p.forced+gc.forced)
+		}
+		if p.percent != c.want {
+			t.Errorf("%s: GOGC is %d, want %d", c.name, p.percent, c.want)
+		}
+	}
+}
+
 func TestCollectionsInQuickSuccessionAreNoLoad(t *testing.T) {
 	const live = 6 << 20
 	for _, c := range []struct {
