@@ -10,7 +10,7 @@ import (
 // leastInformerSeconds is the shortest timeout that an informer gives its watch.
 const leastInformerSeconds = 300
 
-// lastingWatches removes the timeout from the watches of this process's informers. Each new watch would scatter its
+// lastingWatches keeps this process's watches open, unless they ask for a short time. Each new watch would scatter its
 // objects over the pages that a burst has left, so that these never become free. The timeout only spreads watches over
 // several servers and ends those that a proxy has lost, and this process has one server and no proxy.
 type lastingWatches struct{ next http.RoundTripper }
@@ -24,7 +24,8 @@ func (l lastingWatches) RoundTrip(r *http.Request) (*http.Response, error) {
 		return l.next.RoundTrip(r)
 	}
 	query := r.URL.Query()
-	if seconds, _ := strconv.Atoi(query.Get("timeoutSeconds")); seconds >= leastInformerSeconds {
+	seconds, _ := strconv.Atoi(query.Get("timeoutSeconds"))
+	if seconds >= leastInformerSeconds || seconds == 0 && !query.Has("timeout") {
 		query.Set("timeoutSeconds", strconv.Itoa(math.MaxInt32)) // without one, the API would choose an hour at most
 		query.Del("timeout")
 		r = r.Clone(r.Context())

@@ -28,19 +28,24 @@ func TestTheWatchOfAnOwnInformerLasts(t *testing.T) {
 	}
 }
 
-func TestOtherRequestsKeepTheirTimeouts(t *testing.T) {
+func TestOnlyWatchesWithoutAShortTimeoutLast(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, r.URL.RawQuery)
 	}))
 	defer server.Close()
 	client := http.Client{Transport: withLastingWatches(server.Client().Transport)}
-	for _, query := range []string{"timeoutSeconds=400", "timeoutSeconds=299&watch=true", "watch=true"} {
+	for query, want := range map[string]string{
+		"timeoutSeconds=400":            "timeoutSeconds=400",
+		"timeoutSeconds=299&watch=true": "timeoutSeconds=299&watch=true",
+		"timeout=10s&watch=true":        "timeout=10s&watch=true",
+		"watch=true":                    "timeoutSeconds=2147483647&watch=true",
+	} {
 		response, err := client.Get(server.URL + "?" + query)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := io.ReadAll(response.Body); string(got) != query {
-			t.Errorf("%s has arrived as %s", query, got)
+		if got, _ := io.ReadAll(response.Body); string(got) != want {
+			t.Errorf("%s has arrived as %s, want %s", query, got, want)
 		}
 		response.Body.Close()
 	}
