@@ -54,9 +54,13 @@ uninstall: ## remove what `make install` has installed; clusters and their state
 	@scripts/install remove '$(PREFIX)' '$(DESTDIR)'
 
 ##@ Build
-.PHONY: build crds agent client image container manifests release
+.PHONY: toolchain build crds agent client image container manifests release
 
 build: $(BIN) ## build bin/minato
+
+$(CNI) $(CRDS) agent client image: | toolchain
+toolchain:
+	@scripts/setup-go
 
 $(CNI): $(wildcard cmd/minato-cni/*.go internal/cluster/cni/plugin/*.go) go.mod
 	$(BUILD_CNI)
@@ -99,6 +103,7 @@ manifests: ## write the plain manifests in deploy from the Helm chart
 	cd test/chart && go test -count=1 -run ThoseOfTheChart . -update
 
 RELEASE_URL ?= https://example.com/minato/$(VERSION)
+release: export EXACT_GO = 1
 release: image ## write programs, packages, images, chart, manifests, SBOMs and checksums to bin/release (RELEASE_URL)
 	@scripts/setup image
 	scripts/release '$(VERSION)' '$(IMAGE)' '$(RELEASE_URL)' '$(CONTAINER)' $(if $(PUSH),-push)
@@ -116,7 +121,7 @@ check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 
 	go test -vet=off $$(scripts/without-race)
 	go test -vet=off -short $$(scripts/packages plain) $$(scripts/packages kernel | grep /internal/)
 
-lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, and lines of at most 120 characters
+lint: $(CNI) $(CRDS) ## static analysis of all modules: go vet, staticcheck, gofmt, go mod tidy, and lines of at most 120 characters
 	@scripts/lint
 
 # govulncheck needs over 20 GB to follow the calls in the source, so it reads the programs, with their symbols.
@@ -132,7 +137,7 @@ test: ## the quick tests, also without root; with it, also the README and every 
 ci: ## the rest of CI: lint, race detector, kernel, chart, browser, container, walkthroughs, guest (uses sudo); STEP=name
 	@scripts/ci $(STEP)
 
-test-all: ## as root: run every suite, in parts that can be resumed, and write docs/reference/tested.md (a day); PARTS=regex, LIST=1
+test-all: ## as root: run every suite that CI leaves out, in parts that can be resumed, and write docs/reference/tested.md (a day); PARTS=regex, LIST=1
 	@scripts/setup ci
 	@go build -o bin/test-all.run ./test/all && exec bin/test-all.run -parts '$(PARTS)' $(if $(LIST),-list)
 

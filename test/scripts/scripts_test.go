@@ -24,7 +24,8 @@ func run(t *testing.T, line string, imitated programs) string {
 	dir, bin := t.TempDir(), t.TempDir()
 	makefile, err := os.ReadFile("../../Makefile")
 	err = errors.Join(err, os.WriteFile(dir+"/Makefile", makefile, 0o644),
-		os.CopyFS(dir+"/scripts", os.DirFS("../../scripts")), os.WriteFile(dir+"/go.mod", []byte("go 1.26.0\n"), 0o644))
+		os.CopyFS(dir+"/scripts", os.DirFS("../../scripts")),
+		os.WriteFile(dir+"/go.mod", []byte("go 1.26.0\ntoolchain go1.26.8\n"), 0o644))
 	const forbidden = `echo "unexpected: $0 $*" >&2; exit 1`
 	for _, set := range []programs{{"go": forbidden, "sudo": forbidden, "apt-get": forbidden}, imitated} {
 		for name, script := range set {
@@ -66,18 +67,26 @@ func TestTheFirstCommandsOnOtherMachines(t *testing.T) {
 			"^cannot start a cluster: root lacks .*" + refused},
 		{"macOS", "make up", programs{"uname": "echo Darwin"}, "^cannot start a cluster: .* not Linux" + refused},
 		{"CI without privileges asks for no password", "CI=true make test; sort -u asked",
-			programs{"id": "echo 1000", "sudo": `echo "sudo $1" >>"$TOP/asked"; exit 1`, "go": localGo("go1.26.0", "")},
+			programs{"id": "echo 1000", "sudo": `echo "sudo $1" >>"$TOP/asked"; exit 1`, "go": localGo("go1.26.8", "")},
 			"no test may be left out, but you are not root.*\nmake: .*Error 1\nsudo -n\nexit 0\n$"},
 		{"an apt-get that fails", "sed -i s/git=git/absent=absent/ scripts/setup; scripts/setup test",
-			programs{"id": "echo 0", "apt-get": "exit 100", "go": localGo("go1.26.0", "")},
+			programs{"id": "echo 0", "apt-get": "exit 100", "go": localGo("go1.26.8", "")},
 			"cannot install .*absent.*\nthe tests that need them are left out\nexit 0"},
 		{"an unknown stage", "make ci STEP=kernal", nil, `^unknown STEP "kernal"; choose from: .*kernel`},
 		{"a newer Go", "scripts/setup-go", programs{"go": localGo("go1.26.10 X:nodwarf5", "exit 1")}, "^exit 0"},
+		{"an earlier patch", "make -s agent", programs{"go": localGo("go1.26.0", toolchain)},
+			"^fetching go1.26.8 .*\nfetched\nexit 0"},
+		{"the first patch of a later version", "scripts/setup-go", programs{"go": localGo("go1.27.0", toolchain)},
+			"^fetching go1.26.8 .*\nexit 0"},
+		{"a later version without a proxy", "scripts/setup-go", programs{"go": localGo("go1.27.0", "exit 1")},
+			"\nbuilding with go1.27.0; .*\nexit 0"},
+		{"a release takes no other patch", "make release", programs{"go": localGo("go1.26.10", "exit 1")},
+			"cannot fetch go1.26.8.*\ninstall go1.26.8, .*\nmake: .*\nexit 2"},
 		{"an older Go that does not switch", "scripts/setup-go && .cache/go/bin/go",
-			programs{"go": localGo("go1.24.4", toolchain)}, "^fetching go1.26.0 .*\nfetched\nexit 0"},
+			programs{"go": localGo("go1.24.4", toolchain)}, "^fetching go1.26.8 .*\nfetched\nexit 0"},
 		{"an older Go without a proxy", "scripts/setup-go",
 			programs{"go": localGo("go1.19.8", `echo '"Error": "GOPROXY=off"'; exit 1`)},
-			"cannot fetch go1.26.0: GOPROXY=off\ninstall go1.26.0 .*\nexit 1"},
+			"cannot fetch go1.26.8: GOPROXY=off\ninstall go1.26.8, .*\nexit 1"},
 		{"a build that fails", "scripts/build .",
 			programs{"go": `[ $1 = list ] || { echo fmt; echo x.go:1: undefined; exit 1; }`}, "x.go:1: undefined\nexit 1"},
 	} {
