@@ -25,14 +25,12 @@ import (
 	"minato/internal/route"
 	"minato/internal/run/agent"
 	"minato/internal/sys/controlsocket"
-	"minato/internal/sys/heap"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/version"
 	"minato/internal/text/flagfile"
 )
 
 func main() {
-	heap.StopSampling()
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGINT, unix.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Args[1:]); err != nil {

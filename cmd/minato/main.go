@@ -6,11 +6,9 @@ import (
 
 	"minato/internal/cli"
 	"minato/internal/cluster/cni/plugin"
-	"minato/internal/sys/heap"
 )
 
 func main() {
-	heap.StopSampling()
 	if plugin.Is(os.Args[0]) { // started by containerd, where no separate plugin was built in
 		os.Exit(plugin.Main(os.Args[0], os.Getenv, os.Stdin, os.Stdout))
 	}

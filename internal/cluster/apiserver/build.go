@@ -113,7 +113,6 @@ func (s *Server) secure(cfg *genericapiserver.Config) error {
 			AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON},
 	}
 	s.loopback.Dial = s.own.dial
-	s.loopback.WrapTransport = withLastingWatches
 	s.loopback.DisableCompression = true
 	s.loopback.WarningHandler = rest.NoWarnings{} // warnings about deprecated APIs are for users
 	cfg.LoopbackClientConfig = s.loopback

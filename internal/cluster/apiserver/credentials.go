@@ -96,8 +96,7 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 	cfg.BearerToken, cfg.UserAgent = "", user
 	cfg.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
 		dial, _ := utilnet.DialerFor(base) // base is client-go's own transport, with the dialer that the caller has set
-		return withLastingWatches(&renewingTransport{pki: c.pki, name: "client-" + name, dial: dial,
-			tls: verifying(c.pki.Pool(), "localhost")})
+		return &renewingTransport{pki: c.pki, name: "client-" + name, dial: dial, tls: verifying(c.pki.Pool(), "localhost")}
 	}
 	return cfg, nil
 }

@@ -104,9 +104,7 @@ func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 		config := t.tls.Clone()
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
 		t.cert, t.transport = cert, utilnet.SetTransportDefaults(&http.Transport{DialContext: t.dial,
-			TLSClientConfig: config, Proxy: http.ProxyURL(nil), MaxIdleConnsPerHost: 25, DisableCompression: true,
-			// HPACK's tables would keep the paths of the last burst at both ends, each on its own page of the heap.
-			HTTP2: &http.HTTP2Config{MaxDecoderHeaderTableSize: 1, MaxEncoderHeaderTableSize: 1}})
+			TLSClientConfig: config, Proxy: http.ProxyURL(nil), MaxIdleConnsPerHost: 25, DisableCompression: true})
 	}
 	return t.transport
 }

@@ -66,7 +66,5 @@ func (b *builder) garbage(ctx context.Context) {
 	b.add("garbage-collector", err, func(ctx context.Context) { gc.Run(ctx, workers, discoveryPeriod) })
 	b.add("garbage-collector-discovery", err,
 		func(ctx context.Context) { gc.Sync(ctx, b.client.Discovery(), discoveryPeriod) })
-	deletions, _, absent := graph.GetGraphResources()
-	b.add("garbage-collector-cache", nil, func(ctx context.Context) { forgetOwners(ctx, absent, deletions.Len) })
 	b.migrations(graph)
 }

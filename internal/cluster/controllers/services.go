@@ -21,17 +21,14 @@ func (b *builder) services(ctx context.Context) {
 	core, slices := b.inf.Core().V1(), b.inf.Discovery().V1().EndpointSlices()
 
 	endpoints := endpoint.NewEndpointController(ctx, core.Pods(), core.Services(), core.Endpoints(), b.client, 0)
-	forgetEvents(ctx, endpoints)
 	b.add("endpoint", nil, func(ctx context.Context) { endpoints.Run(ctx, workers) })
 
 	endpointSlices := endpointslice.NewController(ctx, core.Pods(), core.Services(), core.Nodes(), slices,
 		endpointsPerSlice, b.client, 0)
-	forgetEvents(ctx, endpointSlices)
 	b.add("endpointslice", nil, func(ctx context.Context) { endpointSlices.Run(ctx, workers) })
 
 	mirroring := endpointslicemirroring.NewController(ctx, core.Endpoints(), slices, core.Services(), endpointsPerSubset,
 		b.client, 0)
-	forgetEvents(ctx, mirroring)
 	b.add("endpointslicemirroring", nil, func(ctx context.Context) { mirroring.Run(ctx, workers) })
 
 	cidrs := servicecidrs.NewController(ctx, b.inf.Networking().V1().ServiceCIDRs(),

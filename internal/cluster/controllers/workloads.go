@@ -25,34 +25,27 @@ func (b *builder) workloads(ctx context.Context) {
 	apps, batch, pods := b.inf.Apps().V1(), b.inf.Batch().V1(), b.inf.Core().V1().Pods()
 
 	deployments, err := deployment.NewDeploymentController(ctx, apps.Deployments(), apps.ReplicaSets(), pods, b.client)
-	forgetEvents(ctx, deployments)
 	b.add("deployment", err, func(ctx context.Context) { deployments.Run(ctx, workers) })
 
 	replicaSets := replicaset.NewReplicaSetController(ctx, apps.ReplicaSets(), pods, b.client, replicaset.BurstReplicas)
-	forgetEvents(ctx, replicaSets)
 	b.add("replicaset", nil, func(ctx context.Context) { replicaSets.Run(ctx, workers) })
 
 	replications := replication.NewReplicationManager(ctx, pods, b.inf.Core().V1().ReplicationControllers(), b.client,
 		replication.BurstReplicas)
-	forgetEvents(ctx, replications)
 	b.add("replicationcontroller", nil, func(ctx context.Context) { replications.Run(ctx, workers) })
 
 	statefulSets := statefulset.NewStatefulSetController(ctx, pods, apps.StatefulSets(),
 		b.inf.Core().V1().PersistentVolumeClaims(), apps.ControllerRevisions(), b.client)
-	forgetEvents(ctx, statefulSets)
 	b.add("statefulset", nil, func(ctx context.Context) { statefulSets.Run(ctx, workers) })
 
 	daemons, err := daemon.NewDaemonSetsController(ctx, apps.DaemonSets(), apps.ControllerRevisions(), pods,
 		b.inf.Core().V1().Nodes(), b.client, flowcontrol.NewBackOff(time.Second, 15*time.Minute))
-	forgetEvents(ctx, daemons)
 	b.add("daemonset", err, func(ctx context.Context) { daemons.Run(ctx, workers) })
 
 	jobs, err := job.NewController(ctx, b.client, pods, batch.Jobs(), nil, nil)
-	forgetEvents(ctx, jobs)
 	b.add("job", err, func(ctx context.Context) { jobs.Run(ctx, workers) })
 
 	cronJobs, err := cronjob.NewControllerV2(ctx, batch.Jobs(), batch.CronJobs(), b.client)
-	forgetEvents(ctx, cronJobs)
 	b.add("cronjob", err, func(ctx context.Context) { cronJobs.Run(ctx, workers) })
 
 	finished := ttlafterfinished.New(ctx, batch.Jobs(), b.client)

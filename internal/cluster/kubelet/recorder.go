@@ -12,8 +12,6 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
-
-	"minato/internal/cluster/recording"
 )
 
 // recorder records Events about a node and its pods.
@@ -29,15 +27,10 @@ func newRecorder(node string) *recorder {
 // start connects the recorder to the API. The caller has to call stop at the end.
 func (r *recorder) start(ctx context.Context, client kubernetes.Interface) (stop func()) {
 	broadcaster := record.NewBroadcaster(record.WithContext(ctx))
-	ctx, cancel := context.WithCancel(ctx)
-	sink := &typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")}
-	recording.Forgetful(ctx, broadcaster).StartRecordingToSink(sink)
+	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
 	r.EventRecorderLogger = broadcaster.NewRecorder(scheme.Scheme,
 		v1.EventSource{Component: "kubelet", Host: r.node.Name})
-	return func() {
-		cancel()
-		broadcaster.Shutdown()
-	}
+	return broadcaster.Shutdown
 }
 
 // container records an Event about a container of a pod.

@@ -17,13 +17,9 @@ func withProfiles(mux *http.ServeMux) *http.ServeMux {
 			fail(w, fmt.Errorf("there is no profile %q; try heap or goroutine: %w", r.PathValue("name"), ErrNotFound))
 			return
 		}
+		runtime.GC()                                         // the heap profile is that of the last collection
 		debug, _ := strconv.Atoi(r.URL.Query().Get("debug")) // absent: 0
-		if name := profile.Name(); (name == "heap" || name == "allocs") && runtime.MemProfileRate == 0 && debug == 0 {
-			fail(w, fmt.Errorf("samples need GODEBUG=memprofilerate=524288; ?debug=1 has the totals: %w", ErrNotFound))
-			return
-		}
-		runtime.GC()                  // the heap profile is that of the last collection
-		_ = profile.WriteTo(w, debug) // an error means that the client has gone
+		_ = profile.WriteTo(w, debug)                        // an error means that the client has gone
 	})
 	return mux
 }

@@ -3,12 +3,7 @@
 // It leaves alone what GOGC and GOMEMLIMIT say.
 package heap
 
-import (
-	"os"
-	"runtime"
-	"runtime/debug"
-	"strings"
-)
+import "runtime/debug"
 
 // usualPercent is the default of GOGC.
 const usualPercent = 100
@@ -29,13 +24,5 @@ func whileStarting(starting int) (usual func()) {
 	return func() {
 		debug.SetGCPercent(usualPercent)
 		go debug.FreeOSMemory() // Go itself would take minutes
-	}
-}
-
-// StopSampling turns the heap profiler off, unless GODEBUG sets its rate. It keeps a record of each new call stack for
-// ever, so a program would grow with its work.
-func StopSampling() {
-	if !strings.Contains(os.Getenv("GODEBUG"), "memprofilerate=") {
-		runtime.MemProfileRate = 0
 	}
 }

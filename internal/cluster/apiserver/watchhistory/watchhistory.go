@@ -9,6 +9,7 @@ package watchhistory
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
 	"strconv"
 	"sync"
@@ -16,8 +17,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/storage/cacher"
-
-	"minato/internal/cluster/private"
 )
 
 // batchTime lets an announced change reach the ring, and collects the changes of a burst.
@@ -49,19 +48,12 @@ func New(c *cacher.Cacher) (*History, error) {
 	}
 	h := &History{cacher: c, ring: reflect.NewAt(ring.Type(), ring.Addr().UnsafePointer()).Elem()}
 	event := reflect.New(ring.Type().Elem().Elem()).Elem()
-	return h, errors.Join(
-		private.Find(cache, "RWMutex", &h.lock),
-		private.Find(history, "capacity", &h.capacity),
-		private.Find(history, "lowerBoundCapacity", &h.least),
-		private.Find(history, "startIndex", &h.start),
-		private.Find(history, "endIndex", &h.end),
-		private.Find(history, "removedEventSinceRelist", &h.removed),
-		private.Find(history, "eventFreshDuration", &h.fresh),
-		private.Find(event, "Object", new(*runtime.Object)),
-		private.Find(event, "PrevObject", new(*runtime.Object)),
-		private.Find(event, "RecordTime", new(*time.Time)),
-		private.Find(event, "ResourceVersion", new(*uint64)),
-	)
+	return h, errors.Join(find(cache, "RWMutex", &h.lock), find(history, "capacity", &h.capacity),
+		find(history, "lowerBoundCapacity", &h.least), find(history, "startIndex", &h.start),
+		find(history, "endIndex", &h.end), find(history, "removedEventSinceRelist", &h.removed),
+		find(history, "eventFreshDuration", &h.fresh),
+		find(event, "Object", new(*runtime.Object)), find(event, "PrevObject", new(*runtime.Object)),
+		find(event, "RecordTime", new(*time.Time)), find(event, "ResourceVersion", new(*uint64)))
 }
 
 // follow returns the struct that a field points to, or an empty one.
@@ -74,6 +66,16 @@ func follow(of reflect.Value, name string) reflect.Value {
 
 func pointsToStruct(v reflect.Value) bool {
 	return v.Kind() == reflect.Pointer && v.Type().Elem().Kind() == reflect.Struct
+}
+
+// find sets pointer to the address of a field.
+func find[T any](of reflect.Value, name string, pointer **T) error {
+	field := of.FieldByName(name)
+	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
+		return fmt.Errorf("upstream's %s has no field %s of type %s", of.Type(), name, reflect.TypeFor[T]())
+	}
+	*pointer = (*T)(field.Addr().UnsafePointer())
+	return nil
 }
 
 // Run trims the history until ctx ends: by age every minute, and by size soon after each change.
