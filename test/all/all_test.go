@@ -141,8 +141,8 @@ func TestEverySuiteOfTheMakefileIsAmongTheParts(t *testing.T) {
 			missing[p.args[0]] = false
 		}
 	}
-	// `make ci` runs the same tests.
-	for _, target := range strings.Fields("test-all test-netns test-container test-helm oracle-ingress stress-ingress") {
+	const inCI = "test ci test-netns test-container test-helm oracle-ingress stress-ingress"
+	for _, target := range strings.Fields("test-all " + inCI) {
 		delete(missing, target)
 	}
 	for target, is := range missing {

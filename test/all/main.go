@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command all runs every suite of tests, one part after the other, and records the results in results.json and in
+// Command all runs the suites that CI leaves out, one part at a time, and records the results in results.json and in
 // docs/reference/tested.md. It leaves out the parts that have passed with the present version, so a run can be resumed.
 // `make test-all` starts it in the checkout's top folder.
 package main

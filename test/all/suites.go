@@ -45,7 +45,6 @@ func suites(top string) ([]suite, error) {
 		kubeadm = append(kubeadm, "TestTable/"+name)
 	}
 	return []suite{
-		{"everything that CI runs", targets("test", "ci")},
 		{"all walkthroughs: with IPv4, both IP families and IPv6",
 			targets("test-walkthrough", "test-walkthrough-dual", "test-walkthrough-ipv6")},
 		{"kube-proxy's tests, CoreDNS's answers and h2spec", targets("oracle", "oracle-dns", "oracle-http2")},
@@ -53,7 +52,7 @@ func suites(top string) ([]suite, error) {
 		{"Kubernetes' conformance specs", each("conformance", "TARGET", "up", "agent")},
 		{"the Gateway API's conformance suite", reporting(each("conformance-gateway", "TARGET", "up", "agent"))},
 		{"upgrades from the releases, and back",
-			released(each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2", "cd7b7bf5"))},
+			released(each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2", "cd7b7bf5", "9c6bd552"))},
 		{"the package, a clone and krew", released(targets("test-packages"))},
 		{"Debian systems, Docker and Podman in QEMU",
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
