@@ -93,6 +93,10 @@ func TestWriterOnAClusterWithTheRightsOfTheManifests(t *testing.T) {
 		"10.244.1.5:28000@a/ready=true 10.244.2.5:28000@b/ready=false")
 	w.expect(w.status("Gateway/shop"), "Programmed=False/AddressNotAssigned")
 
+	t.Log("its type is restored with the class and the NodePorts of the other load balancer")
+	w.patch("Service/"+frontName("shop"), "{spec: {type: ClusterIP}}")
+	w.expect(w.front("shop"), "LoadBalancer/Local", "tcp-80>28000/nodePort=true", "class=example.com/cloud")
+
 	t.Log("another load balancer gives it a name, and the agents get the component proxy")
 	w.patch("Service/"+frontName("shop"), "{status: {loadBalancer: {ingress: [{hostname: lb.test}]}}}", "status")
 	w.expect(w.status("Gateway/shop"), "Hostname=lb.test;", "Programmed=True", "Programmed=False/Pending")

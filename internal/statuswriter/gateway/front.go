@@ -138,7 +138,8 @@ func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.Target == 0 }
 
 func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
 	var shaped *corev1.Service
-	sent, err := fs.writer.Write(ctx, fs.initial(s, g), func(svc *corev1.Service) bool {
+	initial := fs.initial(s, g)
+	sent, err := fs.writer.Write(ctx, initial, func(svc *corev1.Service) bool {
 		if metav1.GetControllerOfNoCopy(svc) == nil && madeFor(g, svc.Labels) {
 			svc.OwnerReferences = append(svc.OwnerReferences, ownedBy(g)...)
 		}
@@ -148,6 +149,9 @@ func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway
 			return false
 		}
 		fs.assignTargets(s, g, f, targetsOf(&has.Service))
+		if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
+			restoreBalancer(&svc.Spec, &initial.Spec)
+		}
 		shapeFront(svc, g, slices.DeleteFunc(slices.Clone(f.ports), lacksTarget))
 		if len(svc.Spec.Ports) == 0 { // no target is free, and a Service needs a port
 			return false
@@ -186,6 +190,16 @@ func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 		svc.Spec.LoadBalancerClass = &class
 	}
 	return svc
+}
+
+// restoreBalancer sets the fields again that the API has dropped with the type LoadBalancer. Their defaults would open
+// NodePorts, to which no source ranges apply.
+func restoreBalancer(spec, initial *corev1.ServiceSpec) {
+	spec.LoadBalancerClass = initial.LoadBalancerClass
+	spec.AllocateLoadBalancerNodePorts = initial.AllocateLoadBalancerNodePorts
+	if !*spec.AllocateLoadBalancerNodePorts {
+		spec.Ports = nil // with the NodePorts of the type NodePort
+	}
 }
 
 func ownedBy(g *model.Gateway) []metav1.OwnerReference {

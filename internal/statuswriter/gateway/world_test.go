@@ -297,6 +297,9 @@ func (w *world) front(gateway string) func() string {
 		svc, exists := get[corev1.Service](w, "Service/"+frontName(gateway))
 		text := fmt.Sprintf("exists=%t %s/%s selector=%d labels=%v annotations=%v", exists, svc.Spec.Type,
 			svc.Spec.ExternalTrafficPolicy, len(svc.Spec.Selector), svc.Labels, svc.Annotations)
+		if class := svc.Spec.LoadBalancerClass; class != nil {
+			text += " class=" + *class
+		}
 		for _, p := range svc.Spec.Ports {
 			text += fmt.Sprintf(" %s>%s/nodePort=%t", p.Name, &p.TargetPort, p.NodePort != 0)
 		}

@@ -153,6 +153,10 @@ func streams(w *world) {
 }
 
 func foreignEdits(w *world) {
+	for _, kind := range []string{"ClusterIP", "NodePort"} {
+		w.patch("Service/"+frontName("shop"), "{spec: {type: "+kind+"}}")
+		w.expect(w.front("shop"), "LoadBalancer/Local", "!nodePort=true")
+	}
 	front := "Service/" + frontName("second")
 	w.patch(front, "{metadata: {labels: {mine: x, gateway.networking.k8s.io/gateway-name: null}}, "+
 		"spec: {selector: {a: b}, externalTrafficPolicy: Cluster, "+
