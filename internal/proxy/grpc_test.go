@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"minato/internal/model"
+	"minato/internal/route"
 )
 
 // rawCodec sends messages as they are, so that the tests need no generated code.
@@ -35,7 +37,7 @@ func answerGRPC(_ any, stream grpc.ServerStream) error {
 			return status.Error(codes.Internal, "the client's deadline did not arrive")
 		}
 	}
-	stream.SetTrailer(metadata.Pairs("sum", "42"))
+	stream.SetTrailer(metadata.Pairs("sum", "42", "www-authenticate", "Bearer", "cache-control", "no-store"))
 	for {
 		var message []byte
 		if err := stream.RecvMsg(&message); errors.Is(err, io.EOF) {
@@ -49,24 +51,40 @@ func answerGRPC(_ any, stream grpc.ServerStream) error {
 	}
 }
 
-// TestGRPC uses the usual client and server of gRPC.
-func TestGRPC(t *testing.T) {
+func listenTCP(t testing.TB) net.Listener {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := grpc.NewServer(grpc.ForceServerCodec(rawCodec{}), grpc.UnknownServiceHandler(answerGRPC))
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+func startGRPC(t testing.TB, l net.Listener, answer grpc.StreamHandler, options ...grpc.ServerOption) (addr string) {
+	server := grpc.NewServer(append(options, grpc.ForceServerCodec(rawCodec{}), grpc.UnknownServiceHandler(answer))...)
 	go server.Serve(l)
-	defer server.Stop()
+	t.Cleanup(server.Stop)
+	return l.Addr().String()
+}
+
+// serveGRPC serves the host x by backends of HTTP/2.
+func (w *world) serveGRPC(backends ...string) {
+	w.change(w.serve("x", backends...), func(i *model.Ingress) { i.Policy.Upstream.Protocol = model.GRPC })
+}
+
+func (w *world) dialGRPC() *grpc.ClientConn { return dialGRPC(w.t, w.plain, insecure.NewCredentials()) }
+
+// TestGRPC uses the usual client and server of gRPC.
+func TestGRPC(t *testing.T) {
 	w := start(t, nil)
-	w.change(w.serve("x", l.Addr().String()), func(i *model.Ingress) { i.Policy.Upstream.Protocol = model.GRPC })
+	w.serveGRPC(startGRPC(t, listenTCP(t), answerGRPC))
 	secure := credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})
 	for addr, security := range map[string]credentials.TransportCredentials{w.secure: secure, w.plain: insecure.NewCredentials()} {
 		callGRPC(t, addr, security)
 	}
 }
 
-func callGRPC(t *testing.T, addr string, security credentials.TransportCredentials) {
+func dialGRPC(t testing.TB, addr string, security credentials.TransportCredentials) *grpc.ClientConn {
 	conn, err := grpc.NewClient("passthrough:///x", grpc.WithDefaultCallOptions(grpc.ForceCodec(rawCodec{})),
 		grpc.WithTransportCredentials(security),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
@@ -75,7 +93,12 @@ func callGRPC(t *testing.T, addr string, security credentials.TransportCredentia
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer conn.Close()
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+func callGRPC(t *testing.T, addr string, security credentials.TransportCredentials) {
+	conn := dialGRPC(t, addr, security)
 	for _, c := range []struct {
 		method string
 		want   codes.Code
@@ -101,5 +124,19 @@ func callGRPC(t *testing.T, addr string, security credentials.TransportCredentia
 	stream.CloseSend()
 	if err := stream.RecvMsg(new([]byte)); !errors.Is(err, io.EOF) || stream.Trailer().Get("sum")[0] != "42" {
 		t.Errorf("the stream ends with %v, trailer %v", err, stream.Trailer())
+	}
+}
+
+func TestTrailersOfGRPCMayHaveTheNamesOfHeaders(t *testing.T) {
+	w := start(t, nil)
+	w.serveGRPC(startGRPC(t, listenTCP(t), answerGRPC))
+	want := "[Bearer] [no-store] <nil>"
+	if engine == route.EngineStandard {
+		want = "[] [] <nil>" // net/http drops them, as docs/reference/http2.md says
+	}
+	var trailer metadata.MD
+	err := w.dialGRPC().Invoke(t.Context(), "/test/echo", new([]byte), new([]byte), grpc.Trailer(&trailer))
+	if got := fmt.Sprint(trailer["www-authenticate"], trailer["cache-control"], err); got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

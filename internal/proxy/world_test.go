@@ -209,11 +209,7 @@ func backend(t testing.TB, f http.HandlerFunc) string {
 // streams is a backend that serves each connection with f, and then closes it.
 func streams(t testing.TB, f func(net.Conn)) (addr string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { l.Close() })
+	l := listenTCP(t)
 	go func() {
 		for {
 			c, err := l.Accept()

@@ -52,7 +52,7 @@ func (e *encoder) head(status int, h message.Header, length int64) []byte {
 func (e *encoder) trailer(h message.Header) []byte {
 	e.count = maxRecent // the next head has more use for the recent fields
 	for _, f := range h {
-		if allowedInTrailer(f) {
+		if allowed(f) {
 			e.add(f)
 		}
 	}
@@ -64,8 +64,6 @@ func allowed(f message.Field) bool {
 	return httpguts.ValidHeaderFieldName(f.Name) && httpguts.ValidHeaderFieldValue(f.Value) &&
 		!message.Framing(f.Name) && !ofConnection.Has(f.Name)
 }
-
-func allowedInTrailer(f message.Field) bool { return allowed(f) && httpguts.ValidTrailerHeader(f.Name) }
 
 func (e *encoder) addNumber(name string, n int64) {
 	e.add(message.Field{Name: name, Value: message.View(strconv.AppendInt(e.number[:0], n, 10))})

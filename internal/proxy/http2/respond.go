@@ -139,7 +139,7 @@ func (s *stream) send(p part) error {
 // queue and the following functions need the mutex.
 func (s *stream) queue(p part) error {
 	var waited stall
-	hasTrailer := slices.ContainsFunc(p.trailer, allowedInTrailer)
+	hasTrailer := slices.ContainsFunc(p.trailer, allowed)
 	ends := p.last && !hasTrailer
 	for p.head != nil || len(p.content) > 0 || p.last && !s.answered {
 		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &waited); err != nil {

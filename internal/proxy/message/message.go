@@ -54,7 +54,8 @@ type Informer interface {
 type Transport interface {
 	// RoundTrip fills the response. It appends to the response's Header, so that the caller can supply the memory. The
 	// caller must close the response's Body. The request's Body may still be read afterwards, until its owner refuses
-	// that. RoundTrip closes it only to end a read. It is untouched after a DialError.
+	// that. RoundTrip closes it only to end a read. After a DialError, another Transport of the same protocol can
+	// send the whole request; for that, RoundTrip may have replaced its Stream.
 	RoundTrip(context.Context, *Request, *Response) error
 	CloseIdle()
 }
@@ -62,11 +63,14 @@ type Transport interface {
 // Dial connects to a backend. top is the connection itself, or TLS on top of it.
 type Dial func(context.Context) (top net.Conn, socket *wire.Backend, err error)
 
-// DialError says that a backend could not be reached, so that nothing was sent to it.
+// DialError says that a backend could not be reached or takes no requests, so that it has processed nothing.
 type DialError struct{ Err error }
 
 func (e DialError) Error() string { return e.Err.Error() }
 func (e DialError) Unwrap() error { return e.Err }
+
+// ErrUnprocessed says that a backend of HTTP/2 has refused a request, and does not get it again.
+var ErrUnprocessed = errors.New("the backend has refused the request with REFUSED_STREAM or GOAWAY")
 
 // ErrFraming says that another reader could divide a client's bytes into other requests (RFC 9112, section 11.2).
 var ErrFraming = errors.New("ambiguous message framing")

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/net/http2"
+
 	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
@@ -43,7 +45,10 @@ func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle
 	c.http.Protocols.SetHTTP1(!protocol.HTTP2())
 	c.http.Protocols.SetHTTP2(protocol == model.GRPCS)
 	c.http.Protocols.SetUnencryptedHTTP2(protocol == model.GRPC)
-	if !protocol.HTTP2() {
+	if protocol.HTTP2() {
+		//lint:ignore SA1019 the copy in Go 1.26 also repeats a request after PROTOCOL_ERROR, when it may have had an effect
+		_ = http2.ConfigureTransport(c.http) // it fails only the second time
+	} else {
 		c.http.ResponseHeaderTimeout = silence
 	}
 	if c.server = "http://backend"; protocol.TLS() {
@@ -57,13 +62,26 @@ func (c *Client) CloseIdle() { c.http.CloseIdleConnections() }
 
 // RoundTrip is for message.Transport.
 func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
-	call := &call{informer: req.Informer}
-	if !req.Body.Whole() {
-		call.body = req.Body.Stream
+	switch {
+	case c.speaksHTTP2():
+		return c.sendUntilProcessed(ctx, req, res)
+	case req.Body.Whole():
+		return c.send(ctx, req, nil, res)
 	}
+	return c.send(ctx, req, req.Body.Stream, res)
+}
+
+func (c *Client) speaksHTTP2() bool { return !c.http.Protocols.HTTP1() }
+
+// send makes one attempt. arriving is nil if the proxy has the whole body.
+func (c *Client) send(ctx context.Context, req *message.Request, arriving io.ReadCloser, res *message.Response) error {
+	call := &call{informer: req.Informer, body: arriving}
 	out, err := call.convert(ctx, c.server, req)
 	if err != nil {
 		return err
+	}
+	if c.speaksHTTP2() {
+		out.GetBody = reportUnprocessed
 	}
 	in, err := c.http.RoundTrip(out)
 	conn := call.answered()
@@ -90,7 +108,7 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 
 // call is what the goroutines of a Transport share with that of a request. It is also the Stream of the request.
 type call struct {
-	body message.Stream // nil unless it is still arriving
+	body io.ReadCloser // nil unless it is still arriving
 
 	mu       sync.Mutex
 	informer message.Informer // nil once the response has come

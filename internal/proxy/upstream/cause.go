@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"syscall"
+
+	"minato/internal/proxy/message"
 )
 
 // handshakeError says that a backend was reached, but not with TLS.
@@ -36,6 +38,8 @@ func CauseOf(err error) (cause, detail string) {
 		return ErrNoBackend.Error(), ""
 	case errors.Is(err, errNoPostgres):
 		return errNoPostgres.Error(), ""
+	case errors.Is(err, message.ErrUnprocessed):
+		return message.ErrUnprocessed.Error(), ""
 	case plain:
 		return "the backend does not speak TLS", detail
 	case handshake:

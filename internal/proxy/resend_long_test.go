@@ -1,0 +1,14 @@
+//go:build !race
+
+package proxy
+
+import (
+	"testing"
+
+	"minato/internal/sys/need"
+)
+
+func TestNoneOf100000CallsOfGRPCIsLostOrRepeated(t *testing.T) {
+	need.Time(t)
+	callAcrossRenewals(t, 100_000)
+}
