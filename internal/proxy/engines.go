@@ -9,6 +9,7 @@ import (
 	"minato/internal/proxy/filter"
 	"minato/internal/proxy/http1"
 	"minato/internal/proxy/http2"
+	"minato/internal/proxy/message"
 	"minato/internal/proxy/nethttp"
 	"minato/internal/route"
 	"minato/internal/route/table"
@@ -68,15 +69,22 @@ func (a *acceptor) enginesFor(c model.Connections) *engines {
 	a.engines[c] = e
 	e.opening.Add(1)
 	if cfg.Engine == route.EngineStandard {
-		e.standard, e.tls.bare = nethttp.NewServer(a.life, chain, head, silence, idle, window, cfg.Log), true
+		e.standard = nethttp.NewServer(a.life, chain, head, silence, idle, window, a.refusals(), cfg.Log)
+		e.tls.bare = true
 		a.atEnd(e, func(linger time.Duration, awaitAdded func()) { e.standard.Shutdown(a.life, linger, awaitAdded) })
 		return e
 	}
-	e.http1 = &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log}
-	e.http2 = &http2.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Window: window, Log: cfg.Log}
+	e.http1 = &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log,
+		Refusals: a.refusals()}
+	e.http2 = &http2.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Window: window, Log: cfg.Log,
+		Refusals: a.refusals()}
 	a.atEnd(e, func(linger time.Duration, _ func()) { e.http1.Shutdown(a.life, linger, lastOpening) })
 	a.atEnd(e, func(linger time.Duration, _ func()) { e.http2.Shutdown(a.life, linger, lastOpening) })
 	return e
+}
+
+func (a *acceptor) refusals() *message.Refusals {
+	return a.front.chain.Metrics.Refusals(a.gateway != nil)
 }
 
 // atEnd calls shutdown as soon as the engines are retired, or the acceptor stops, which then waits for it.

@@ -98,7 +98,7 @@ func (a *acceptor) serveUDP(wanted context.Context, twin *udpTwin) error {
 	})()
 	key, _ := x509.MarshalPKCS8PrivateKey(cfg.Default.PrivateKey) // New has checked it
 	engine := nethttp.HTTP3{Handler: a.front.chain, Silence: cfg.Timeouts.Client, Log: cfg.Log, Budget: cfg.Budget,
-		TLS: newTerminator(a.front.plan, cfg.Default, a.server.staples).forQUIC(),
+		TLS: newTerminator(a.front.plan, cfg.Default, a.server.staples).forQUIC(), Refusals: a.refusals(),
 		Key: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", twin.at)),
 		Admit: func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*nethttp.QUICClient, error) {
 			return a.admitQUIC(ctx, twin, peer, closeConn)

@@ -210,7 +210,7 @@ func (w *world) overPipe(c net.Conn) {
 		go engine.Serve(w.t.Context(), c, about, func() {})
 		return
 	}
-	s := nethttp.NewServer(w.t.Context(), w.chain, wait, wait, wait, w.cfg.Budget.HTTP2Window(), w.cfg.Log)
+	s := nethttp.NewServer(w.t.Context(), w.chain, wait, wait, wait, w.cfg.Budget.HTTP2Window(), nil, w.cfg.Log)
 	s.Add(c, about, false)
 	w.t.Cleanup(func() { s.Shutdown(w.t.Context(), 0, func() {}) })
 }

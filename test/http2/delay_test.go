@@ -73,7 +73,7 @@ func TestAnUploadOverADelayIsNoSlowerThanWithNetHTTP(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			window := connlimit.For(1024, memory, log).Budget.HTTP2Window()
 			own := &http2.Server{Handler: discarding{}, Head: wait, Silence: wait, Idle: wait, Window: window, Log: log}
-			standard := nethttp.NewServer(t.Context(), discarding{}, wait, wait, wait, window, log)
+			standard := nethttp.NewServer(t.Context(), discarding{}, wait, wait, wait, window, nil, log)
 			defer standard.Shutdown(t.Context(), wait, func() {})
 			for _, size := range []int{100_000, 30_000_000} {
 				got := timeUpload(t, size, func(c net.Conn) { own.Serve(c, new(message.Conn), func() {}) })

@@ -57,14 +57,16 @@ func (r *request) forbidden() string {
 		return "a wrong or repeated length"
 	case len(hosts) > 1 || hosts != nil && authority != nil && normal(hosts[0]) != normal(authority[0]):
 		return "a second host"
-	case anyField(all, func(_, value string) bool { return strings.Trim(value, " \t") != value }):
-		return "white space around a value"
+	case anyField(all, func(name, value string) bool {
+		return strings.HasPrefix(name, ":") && strings.Trim(value, " \t") != value
+	}):
+		return "white space around a pseudo-header"
 	case !strings.HasPrefix(path, "/") || strings.Contains(path, " "):
 		return "a path that is a URL, or has a space"
 	case anyField(r.fields, func(name, value string) bool { return strings.HasPrefix(name, ":") && value == "" }):
 		return "an empty pseudo-header"
 	case anyField(all, func(name, value string) bool {
-		return name == "te" && !strings.EqualFold(value, "trailers") || slices.Contains(
+		return name == "te" && !strings.EqualFold(strings.Trim(value, " \t"), "trailers") || slices.Contains(
 			[]string{"connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"}, name)
 	}):
 		return "a header of HTTP/1.1's connections in a trailer, or an empty TE"
@@ -80,7 +82,7 @@ func (r *request) unusual() string {
 	case isLarge(r.fields):
 		return largeHeader
 	case te != nil && !slices.Equal(te, []string{"trailers"}):
-		return "TE twice, or in upper case"
+		return "TE twice, in upper case, or with white space"
 	case r.trailer != nil && r.values("trailer") != nil:
 		return "a trailer with a field that belongs in the header"
 	}

@@ -2,6 +2,7 @@ package http1
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -15,6 +16,8 @@ import (
 var (
 	errVersion     = errors.New("the version of HTTP is not supported")
 	errExpectation = errors.New("the expectation is unknown")
+	errFirstLine   = fmt.Errorf("%w: its request line", errMalformed)
+	errHost        = fmt.Errorf("%w: its host", errMalformed)
 )
 
 // statusFor returns the status that answers an error of readRequest. It is 0 if the connection has failed.
@@ -32,12 +35,29 @@ func statusFor(err error) int {
 	return 0
 }
 
+// faultOf classifies an error that has a status.
+func faultOf(err error) message.Fault {
+	switch err {
+	case errFirstLine:
+		return message.BadRequestLine
+	case errHost:
+		return message.BadHost
+	case errMalformed:
+		return message.BadHeader
+	case message.ErrFraming:
+		return message.BadLength
+	}
+	return message.FaultOf(statusFor(err))
+}
+
 // readRequest reads the head of the next request, and opens its body.
 func (x *exchange) readRequest() error {
 	x.head.reset(message.MaxRequestHead)
 	x.request = message.Request{Header: x.request.Header.Reset(), Conn: x.conn.about}
 	r := &x.request
-	if err := x.readRequestLine(); err != nil {
+	if err := x.readRequestLine(); err == errMalformed {
+		return errFirstLine
+	} else if err != nil {
 		return err
 	}
 	if err := x.readFields(); err != nil {
@@ -153,7 +173,7 @@ func (x *exchange) readFields() error {
 		case f.Is("Host"):
 			// A filter checks the host that counts, but never sees this one beside an absolute target.
 			if hosts++; f.Value == "" || r.Host != "" && !message.ValidHost(f.Value) {
-				return errMalformed
+				return errHost
 			}
 			if r.Host == "" { // that of the target comes first
 				r.Host = f.Value
@@ -172,7 +192,7 @@ func (x *exchange) readFields() error {
 		r.Header.Add(f.Name, trim(f.Value))
 	}
 	if hosts > 1 || hosts == 0 && r.Protocol == http11 || !httpguts.ValidHostHeader(r.Host) {
-		return errMalformed
+		return errHost
 	}
 	if r.Body.Length == message.Unknown && announcesFraming(r.Header) {
 		return message.ErrFraming
@@ -191,6 +211,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := x.upload.Read(p)
 	if err == io.EOF && x.progress.CompareAndSwap(begun, ended) {
 		x.conn.watch.allow()
+	} else if err == message.ErrFraming || err == errTooLarge {
+		x.conn.server.Refusals.Count(faultOf(err))
 	}
 	return n, err
 }

@@ -24,6 +24,8 @@ type Server struct {
 	Idle    time.Duration // between requests
 	Log     *slog.Logger
 
+	Refusals *message.Refusals // may be nil
+
 	wire.Roster
 }
 
@@ -188,8 +190,11 @@ func (x *exchange) serve() bool {
 	c.headBegins = true
 	err := x.readRequest()
 	if c.headBegins = false; err != nil {
-		if status := statusFor(err); status != 0 && x.refuse(status) == nil {
-			wire.Linger(c.Conn)
+		if status := statusFor(err); status != 0 {
+			c.server.Refusals.Count(faultOf(err))
+			if x.refuse(status) == nil {
+				wire.Linger(c.Conn)
+			}
 		}
 		return false
 	}

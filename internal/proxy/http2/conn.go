@@ -266,6 +266,9 @@ func (c *conn) abort(cause error) {
 	if errors.Is(cause, h2.ErrFrameTooLarge) || cause == io.ErrUnexpectedEOF { // the Framer's error for a short frame
 		code, broken = h2.ConnectionError(h2.ErrCodeFrameSize), true
 	}
+	if broken && cause != io.ErrUnexpectedEOF { // which is also how a client goes away
+		c.server.Refusals.Count(message.BadFrame)
+	}
 	if broken {
 		_ = c.framer.WriteGoAway(c.lastTaken, h2.ErrCode(code), nil)
 		c.server.Log.Debug("ingress: connection closed", "client", c.about.Peer,

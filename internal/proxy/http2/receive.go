@@ -85,6 +85,9 @@ func (c *conn) refuse(id uint32, code h2.ErrCode, cause error) error {
 	case id > c.lastReset && id <= c.lastTaken:
 		c.sendReset(id, code)
 	}
+	if code == h2.ErrCodeProtocol {
+		c.server.Refusals.Count(faultOf(cause))
+	}
 	c.server.Log.Debug("ingress: stream refused", "client", c.about.Peer, "code", code, "error", cause)
 	return c.spend(&c.resets, 1)
 }
@@ -115,6 +118,7 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	case len(c.streams) == message.MaxStreams:
 		return c.refuse(id, h2.ErrCodeRefusedStream, nil)
 	case f.Truncated || len(f.RegularFields()) > message.MaxFields:
+		c.server.Refusals.Count(message.HeaderTooLarge)
 		c.out.head(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, true)
 		if c.out.flushSoon(); !f.StreamEnded() {
 			c.sendReset(id, h2.ErrCodeNo)

@@ -21,11 +21,25 @@ var (
 	errTarget     = errors.New("the method, the scheme or the path is missing, repeated or malformed")
 	errHost       = errors.New("the header Host differs from the authority, or appears twice")
 	errConnection = errors.New("a header is for a connection of HTTP/1.1")
-	errSpace      = errors.New("a value begins or ends with white space")
 	errLength     = errors.New("the header Content-Length is malformed, appears twice, or differs from the content")
 	errTrailer    = errors.New("the trailer is too large, has a pseudo-header, or does not end the stream")
 	errDependency = errors.New("the stream depends on itself")
 )
+
+// faultOf classifies the cause of a refusal, which may be nil.
+func faultOf(cause error) message.Fault {
+	switch cause {
+	case errCharacter, errConnection, errTrailer:
+		return message.BadHeader
+	case errTarget:
+		return message.BadRequestLine
+	case errHost:
+		return message.BadHost
+	case errLength:
+		return message.BadLength
+	}
+	return message.BadFrame
+}
 
 // ofConnection are the fields that HTTP/2 forbids (section 8.2.2).
 var ofConnection = message.NewNames("Connection", "Keep-Alive", "Proxy-Connection", "TE", "Transfer-Encoding",
@@ -62,9 +76,9 @@ func checkBlock(f *h2.MetaHeadersFrame) error {
 		case !httpguts.ValidHeaderFieldValue(field.Value),
 			i >= pseudo && (!httpguts.ValidHeaderFieldName(field.Name) || strings.ToLower(field.Name) != field.Name):
 			return errCharacter
-		case len(textproto.TrimString(field.Value)) != len(field.Value):
-			return errSpace
-		case field.Name == "te" && message.Field{Name: field.Value}.Is("trailers"):
+		case i < pseudo && textproto.TrimString(field.Value) != field.Value:
+			return errTarget
+		case field.Name == "te" && message.Field{Name: textproto.TrimString(field.Value)}.Is("trailers"):
 		case ofConnection.Has(field.Name):
 			return errConnection
 		}
@@ -104,7 +118,8 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	return nil
 }
 
-// readFields gives the names their usual case, because some backends know no other.
+// readFields gives the names their usual case, because some backends know no other. Section 8.2.1 forbids white space
+// around values, but clients send it, and nginx serves them. As there, the host and the length stay strict.
 func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 	fields := frame.RegularFields()
 	r.Header = slices.Grow(r.Header, len(fields))
@@ -126,7 +141,7 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 		case "cookie":
 			cookies++
 		}
-		r.Header.Add(textproto.CanonicalMIMEHeaderKey(f.Name), f.Value)
+		r.Header.Add(textproto.CanonicalMIMEHeaderKey(f.Name), textproto.TrimString(f.Value))
 	}
 	if cookies > 1 { // section 8.2.3
 		r.Header.Set("Cookie", r.Header.JoinBy("Cookie", "; "))

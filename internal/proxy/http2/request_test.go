@@ -17,12 +17,14 @@ func TestAMalformedRequestLosesOnlyItsStream(t *testing.T) {
 		proxytest.Fields("GET", "http://y/"), proxytest.Fields("GET", "/a b"), proxytest.Fields("GET", "*"),
 		proxytest.Fields("GET", ""), proxytest.Fields("", "/"), proxytest.Fields("CONNECT", "/"),
 		proxytest.Fields("GET", "/\r\n"), {":method=GET", ":path=/"}, {":method=GET", ":scheme=ftp", ":path=/"},
+		proxytest.Fields("GET ", "/"), proxytest.Fields("GET", "/?a\t"),
 	}
 	for _, fields := range []string{
 		"host=y", "host=x:443", "host=x|host=x", "host=", "connection=close", "keep-alive=1", "proxy-connection=a",
 		"transfer-encoding=chunked", "upgrade=h2c", "te=gzip", "te=trailers, gzip", "content-length=-1",
 		"content-length=+0", "content-length=", "content-length=0|content-length=0", "A=b", "a b=c", "a:b=c", "=a",
-		"a=b\r\nc: d", "a=b\n", "a=\x00", "a= b", "a=b\t", ":path=/", ":protocol=websocket", "a=b|:status=200",
+		"a=b\r\nc: d", "a=b\n", "a=\x00", ":path=/", ":protocol=websocket", "a=b|:status=200",
+		"a= b\r", "a =b", "host=x ", "content-length= 0",
 	} {
 		all = append(all, proxytest.Fields("POST", "/", strings.Split(fields, "|")...))
 	}

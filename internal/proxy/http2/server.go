@@ -37,6 +37,8 @@ type Server struct {
 	Window  connlimit.Window
 	Log     *slog.Logger
 
+	Refusals *message.Refusals // may be nil
+
 	conns   wire.Roster
 	workers workers
 }

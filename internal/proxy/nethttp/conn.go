@@ -18,6 +18,9 @@ type framedConn struct {
 	midway  atomic.Bool // the last read has ended within a request
 	tunnel  atomic.Bool // it carries another protocol by now, such as WebSocket
 	closed  atomic.Bool
+
+	handled  atomic.Bool // the current request has reached the handler
+	refusals *message.Refusals
 }
 
 func (c *framedConn) Read(p []byte) (int, error) {
@@ -30,7 +33,10 @@ func (c *framedConn) Read(p []byte) (int, error) {
 			return n, err
 		}
 		good, ambiguous := c.framing.scan(p[:n])
-		c.refused.Store(ambiguous != nil)
+		if ambiguous != nil {
+			c.refused.Store(true)
+			c.refusals.Count(message.BadLength)
+		}
 		c.midway.Store(c.framing.state != beforeRequest)
 		if good > 0 || err != nil {
 			return good, err

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"net/textproto"
 	"net/url"
 	"os"
 	"strconv"
@@ -35,7 +36,8 @@ type exchange struct {
 var exchanges = sync.Pool{New: func() any { return new(exchange) }}
 
 // serve gives a request of net/http to the handler.
-func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence time.Duration) {
+func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence time.Duration,
+	refusals *message.Refusals) {
 	growStack()
 	if r.ProtoMajor == 2 && r.ContentLength != 0 {
 		defer r.Body.Close() // or its buffer stays, uncounted, while the end of the response waits for the client
@@ -48,7 +50,14 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
 		x.request.Query = "?" + r.URL.RawQuery
 	}
+	if x.client.framed != nil {
+		x.client.framed.handled.Store(true)
+	}
+	for i, f := range x.request.Header { // the libraries do this only for HTTP/1
+		x.request.Header[i].Value = textproto.TrimString(f.Value)
+	}
 	if !validTarget(r.URL) {
+		refusals.Count(message.BadRequestLine)
 		w.Header().Set("Connection", "close")
 		http.Error(w, "400 Bad Request", http.StatusBadRequest)
 		return

@@ -33,10 +33,11 @@ type HTTP3 struct {
 	// Admit decides about a client whose address is proven, before the handshake. That gets the context of the result.
 	Admit func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*QUICClient, error)
 	// Key stays the same across processes, so that clients learn at once that a new one lacks their connections.
-	Key     [32]byte
-	Silence time.Duration // in which a client sends or takes nothing of a request
-	Budget  *connlimit.Budget
-	Log     *slog.Logger
+	Key      [32]byte
+	Silence  time.Duration // in which a client sends or takes nothing of a request
+	Budget   *connlimit.Budget
+	Refusals *message.Refusals
+	Log      *slog.Logger
 }
 
 // QUICClient is a client that was admitted.
@@ -163,7 +164,9 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 			c.heads.Store(s.StreamID(), &claim)
 			running.Go(func() {
 				raw.HandleRequestStream(s)
-				c.releaseHead(s.StreamID())
+				if c.releaseHead(s.StreamID()) {
+					h.countUnhandled(s)
+				}
 				c.ended.Store(new(time.Now()))
 				c.streams.Add(-1)
 			})
@@ -177,10 +180,12 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	c.awaitQuiet()
 }
 
-func (c *quicConn) releaseHead(stream quic.StreamID) {
-	if claim, held := c.heads.LoadAndDelete(stream); held {
+func (c *quicConn) releaseHead(stream quic.StreamID) (held bool) {
+	claim, held := c.heads.LoadAndDelete(stream)
+	if held {
 		claim.(*connlimit.Claim).Release()
 	}
+	return held
 }
 
 // reject tells the client that nothing was done for a request, so that it may send it again (RFC 9114, section 4.1.1).
@@ -248,8 +253,9 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
 	findBody(w, r, h.Silence)
 	c.releaseHead(stream) // the request now counts for its own site, so that a slow one cannot stop HTTP/3 for all
+	serve(h.Handler, w, r, h.Silence, h.Refusals)
 	// Beside another stream, which may last for hours, it would have to reject all requests for as long.
-	if serve(h.Handler, w, r, h.Silence); w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
+	if w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
 		c.leave()
 	}
 	// The rest in quic-go's buffer gets the time of a write; see stall.

@@ -34,7 +34,7 @@ func TestAResetDuringEarlyHintsLeavesTheirHeaderAlone(t *testing.T) {
 	for i := range 50 {
 		hints.Add(fmt.Sprint("Link-", i), "</a>")
 	}
-	s := NewServer(t.Context(), earlyHints(hints), time.Minute, time.Minute, time.Minute, connlimit.Window{},
+	s := NewServer(t.Context(), earlyHints(hints), time.Minute, time.Minute, time.Minute, connlimit.Window{}, nil,
 		slog.New(slog.DiscardHandler))
 	defer s.Shutdown(t.Context(), 0, func() {})
 	c, server := net.Pipe()

@@ -23,6 +23,7 @@ type Server struct {
 	life     context.Context
 	http     *drain.Server
 	queue    chan net.Conn
+	refusals *message.Refusals
 	requests sync.WaitGroup // also tunnels, which http.Server does not know
 
 	mu      sync.Mutex
@@ -41,8 +42,8 @@ type clientKey struct{}
 // NewServer starts a Server, which runs until Shutdown. A client has the time head for the head of a request,
 // silence within a body, and idle between requests. Requests and tunnels are cancelled when ctx ends.
 func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.Duration, window connlimit.Window,
-	log *slog.Logger) *Server {
-	s := &Server{life: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*client{}}
+	refusals *message.Refusals, log *slog.Logger) *Server {
+	s := &Server{life: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*client{}, refusals: refusals}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
@@ -51,7 +52,7 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.requests.Add(1)
 			defer s.requests.Done()
-			serve(h, w, r, silence)
+			serve(h, w, r, silence, refusals)
 		}),
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -59,13 +60,14 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 			defer s.mu.Unlock()
 			return context.WithValue(ctx, clientKey{}, s.clients[c])
 		},
-		ConnState:         s.forgetEnded,
+		ConnState:         s.trackState,
 		ReadHeaderTimeout: head,
 		IdleTimeout:       idle,
 		MaxHeaderBytes:    message.MaxRequestHead - 4<<10, // it allows 4 KB more
 		Protocols:         protocols,
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: message.MaxStreams, MaxReadFrameSize: 16 << 10, // as in nginx
-			MaxReceiveBufferPerStream: int(window.Stream), MaxReceiveBufferPerConnection: int(window.Connection())},
+			MaxReceiveBufferPerStream: int(window.Stream), MaxReceiveBufferPerConnection: int(window.Connection()),
+			CountError: s.countHTTP2},
 		TLSConfig: &tls.Config{NextProtos: []string{"h2"}}, // enables HTTP/2
 		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 
@@ -77,7 +79,10 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 	return s
 }
 
-func (s *Server) forgetEnded(c net.Conn, state http.ConnState) {
+func (s *Server) trackState(c net.Conn, state http.ConnState) {
+	if framed, ok := c.(*framedConn); ok && state == http.StateIdle {
+		framed.handled.Store(false)
+	}
 	if state != http.StateClosed && state != http.StateHijacked {
 		return
 	}
@@ -94,7 +99,7 @@ func (s *Server) forgetEnded(c net.Conn, state http.ConnState) {
 func (s *Server) Add(c net.Conn, about *message.Conn, http2 bool) {
 	client := &client{about: about}
 	if !http2 {
-		client.framed = &framedConn{Conn: c, life: s.life}
+		client.framed = &framedConn{Conn: c, life: s.life, refusals: s.refusals}
 		c = client.framed
 	}
 	s.mu.Lock()

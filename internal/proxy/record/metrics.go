@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"minato/internal/model"
+	"minato/internal/proxy/message"
 )
 
 // KindIngress is the kind of the sources that are no routes.
@@ -17,23 +18,23 @@ const KindIngress = "Ingress"
 
 // descriptions are those of the metrics of Ingresses, or of routes. Their labels are empty for requests without a rule.
 type descriptions struct {
-	requests, responses, seconds, received, sent, retries, active *prometheus.Desc
+	requests, responses, seconds, received, sent, retries, active, malformed *prometheus.Desc
 }
 
 var (
 	ofIngresses = describe([]string{"namespace", "ingress"}, "Attempts at another backend than the first.",
 		"minato_ingress_requests_total", "minato_ingress_responses_total", "minato_ingress_request_duration_seconds",
 		"minato_ingress_received_bytes_total", "minato_ingress_sent_bytes_total", "minato_ingress_retries_total",
-		"minato_ingress_active_requests")
+		"minato_ingress_active_requests", "minato_ingress_malformed_requests_total")
 	ofRoutes = describe([]string{"namespace", "kind", "route"}, "Attempts after the first.",
 		"minato_gateway_requests_total", "minato_gateway_responses_total", "minato_gateway_request_duration_seconds",
 		"minato_gateway_received_bytes_total", "minato_gateway_sent_bytes_total", "minato_gateway_retries_total",
-		"minato_gateway_active_requests")
+		"minato_gateway_active_requests", "minato_gateway_malformed_requests_total")
 )
 
 // describe takes whole names, so that a search finds them.
 func describe(labels []string, retriesHelp, requests, responses, seconds, received, sent, retries,
-	active string) *descriptions {
+	active, malformed string) *descriptions {
 	return &descriptions{
 		requests: prometheus.NewDesc(requests,
 			"Requests that have ended, by class of status, such as 2xx; 0: the client went away.",
@@ -47,6 +48,8 @@ func describe(labels []string, retriesHelp, requests, responses, seconds, receiv
 		sent:     prometheus.NewDesc(sent, "Bytes in bodies of responses, without WebSockets.", labels, nil),
 		retries:  prometheus.NewDesc(retries, retriesHelp, labels, nil),
 		active:   prometheus.NewDesc(active, "Requests under way, WebSockets included.", nil, nil),
+		malformed: prometheus.NewDesc(malformed, "Requests that the HTTP engine has refused as malformed.",
+			[]string{"reason"}, nil),
 	}
 }
 
@@ -68,9 +71,10 @@ func NewMetrics(exists func(model.ObjectRef) bool) *Metrics {
 
 // family has the series of all Ingresses, or of all routes.
 type family[K comparable] struct {
-	active atomic.Int64
-	mu     sync.RWMutex
-	all    map[K]*series
+	active   atomic.Int64
+	refusals message.Refusals
+	mu       sync.RWMutex
+	all      map[K]*series
 }
 
 // series are those of one Ingress or route. They change without a lock, because every request changes them.
@@ -112,6 +116,9 @@ func (m *family[K]) forget(key K) {
 
 func (m *family[K]) collect(out chan<- prometheus.Metric, d *descriptions, labels func(K) []string) {
 	out <- prometheus.MustNewConstMetric(d.active, prometheus.GaugeValue, float64(m.active.Load()))
+	for reason, n := range m.refusals.All() {
+		out <- prometheus.MustNewConstMetric(d.malformed, prometheus.CounterValue, float64(n), reason)
+	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for key, f := range m.all {
@@ -136,6 +143,14 @@ func (m *Metrics) Begin(gateway bool) {
 	} else {
 		m.ingresses.active.Add(1)
 	}
+}
+
+// Refusals returns the counters for the ports of Gateways, or for those of Ingresses.
+func (m *Metrics) Refusals(gateway bool) *message.Refusals {
+	if gateway {
+		return &m.routes.refusals
+	}
+	return &m.ingresses.refusals
 }
 
 // Active returns the number of requests that have begun and not ended.
@@ -170,7 +185,7 @@ func (f *series) add(r *Request) {
 func (m *Metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*descriptions{ofIngresses, ofRoutes} {
 		for _, one := range []*prometheus.Desc{d.requests, d.responses, d.seconds, d.received, d.sent,
-			d.retries, d.active} {
+			d.retries, d.active, d.malformed} {
 			out <- one
 		}
 	}
