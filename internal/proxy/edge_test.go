@@ -166,3 +166,33 @@ func TestNamesOfHeadersKeepTheirCaseAndOrder(t *testing.T) {
 		}
 	})
 }
+
+func TestAClassThatWasTakenOverUpgradesAWebSocketWithoutConnection(t *testing.T) {
+	w := start(t, nil)
+	i := w.serve("x", streams(t, func(c net.Conn) {
+		r, err := http.ReadRequest(bufio.NewReader(c))
+		if err != nil || r.Header.Get("Connection") != "Upgrade" {
+			io.WriteString(c, hello)
+			return
+		}
+		fmt.Fprintf(c, "HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", r.Header.Get("Upgrade"))
+	}))
+	taken := new(model.Controller)
+	for _, c := range []struct {
+		class   *model.Controller
+		request string
+		want    int
+	}{
+		{taken, "1.1\r\nUpgrade: websocket", 101}, {taken, "1.1\r\nUpgrade: WebSocket\r\nConnection: close", 101},
+		{nil, "1.1\r\nUpgrade: websocket", 200}, {taken, "1.0\r\nUpgrade: websocket", 200},
+		{taken, "1.1\r\nUpgrade: h2c", 200}, {taken, "1.1\r\nUpgrade: websocket, h2c", 200},
+	} {
+		w.change(i, func(i *model.Ingress) { i.Controller = c.class })
+		conn := connect(t, w.plain)
+		io.WriteString(conn, "GET / HTTP/"+c.request+"\r\nHost: x\r\n\r\n")
+		if res, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || res.StatusCode != c.want {
+			t.Errorf("%q, taken over %t: %v, %v; want %d", c.request, c.class != nil, res, err, c.want)
+		}
+		conn.Close()
+	}
+}

@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"minato/internal/model"
 )
 
 func TestTheFilterExternalAuth(t *testing.T) {
@@ -79,4 +82,32 @@ func TestTheFilterExternalAuth(t *testing.T) {
 			t.Errorf("%s: the server was asked %q, want %q", c.name, got, c.asked)
 		}
 	}
+}
+
+// nginx 1.31 gives the backend of the Ingress the same. It also joins the lines of Set-Cookie, which breaks them.
+func TestOnlyAnIngressJoinsTheRepeatedHeadersOfAuthentication(t *testing.T) {
+	auth := backend(t, func(w http.ResponseWriter, _ *http.Request) {
+		maps.Copy(w.Header(), http.Header{"X-Group": {"a", "b"}, "Cookie": {"a=1", "b=2"}, "X-Empty": {""},
+			"Set-Cookie": {"s=1; Path=/", "t=2"}})
+	})
+	app := backend(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "%q %q %q %q", r.Header["X-Group"], r.Header["Cookie"], r.Header["X-Empty"], r.Header["X-Variable"])
+	})
+	forged := []string{"X-Group: forged", "Cookie: c=3", "X-Empty: forged"}
+	w := start(t, nil)
+	w.edit(func(e *model.Edit) { e.SetService(newService("auth", auth)) })
+	w.change(w.serve("x", app), func(i *model.Ingress) {
+		i.Policy = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/",
+			"auth-response-headers": "X-Group,Cookie,X-Empty,x-group"})
+		i.Policy.RequestHeaders = []model.Header{{Name: "X-Variable", Value: model.Text{{Variable: "upstream_http_x_group"}}}}
+	})
+	res, body := w.send(http.MethodGet, "http://x/", forged...)
+	begins(t, "an Ingress", fmt.Sprintf("%s %q", body, res.Header["Set-Cookie"]),
+		`["a, b"] ["a=1, b=2"] [] ["a, b"] ["s=1; Path=/" "t=2"]`)
+	w.stop()
+
+	s := startRoutes(t, "{filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, http: {}, "+
+		"backendRef: {name: auth, port: 80}}}], "+refs("app")+"}", serviceAt("auth", auth), serviceAt("app", app))
+	_, body = s.send(http.MethodGet, "http://x/", forged...)
+	begins(t, "a Gateway", body, `["a" "b"] ["a=1" "b=2"] [""]`)
 }

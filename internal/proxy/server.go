@@ -89,6 +89,7 @@ type Pod struct {
 type Timeouts struct {
 	Connect time.Duration // to a backend: 5 s
 	Backend time.Duration // in which a backend sends or takes nothing: 60 s
+	Ack     time.Duration // in which the machine of a backend acknowledges nothing: 60 s
 	Client  time.Duration // in which a client sends or takes nothing of a request: 60 s
 	Idle    time.Duration // of a client's connection between requests: 75 s
 }
@@ -189,13 +190,15 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.Empty())}
 	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
 	dialer := &upstream.Dialer{Dial: cfg.Dial, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
-		Standard: cfg.Engine == route.EngineStandard, Budget: cfg.Budget, Lookup: upstream.LookupAt(cfg.DNS)}
+		Standard: cfg.Engine == route.EngineStandard, Budget: cfg.Budget, Lookup: upstream.LookupAt(cfg.DNS),
+		Ack: cfg.Timeouts.Ack}
 	dialer.Names = &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Addrs: cfg.Addrs, Plan: s.Plan, Own: s.own,
 		LeadsHere: s.leadsHere}
 	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,
 		Spool: cfg.Spool, Budget: cfg.Budget, Names: dialer.Names, Failed: cfg.Failed,
 		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
 		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
+	dialer.Ejected = s.chain.ReportEjection
 	s.streams, s.udp.problems = newStreams(s), map[*udpTwin]string{}
 	s.staples = &stapler{life: life, post: s.chain.Names.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
 	s.Collector = newCollector(s)

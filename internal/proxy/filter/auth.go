@@ -150,6 +150,15 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 		return !f.Is(passesHeader) &&
 			slices.ContainsFunc(removed, func(name string) bool { return sameToBackends(name, f.Name) })
 	})
+	if e.Filter == nil { // ingress-nginx joins repeated lines, and many backends read only one
+		for i, name := range names {
+			f := message.Field{Name: name, Value: x.authHeader.Join(name)}
+			if f.Value != "" && !f.Is("Host") && !slices.ContainsFunc(names[:i], f.Is) {
+				x.out.Header = append(x.out.Header, f)
+			}
+		}
+		return
+	}
 	for _, f := range x.authHeader {
 		for _, name := range names {
 			if f.Is(name) && !f.Is("Host") {

@@ -14,7 +14,7 @@ import (
 // the client may wait for an answer before it sends more.
 func (x *exchange) buffers() bool {
 	return x.policy.Proxying.Buffer && !x.pool.Upstream.Protocol.HTTP2() && !isGRPC(x.in.Header) &&
-		(x.in.Upgrade == "" || tunnelsHTTP(x.in.Upgrade)) && x.chain.Spool.Fits(x.in.Body.Length)
+		(x.upgrade() == "" || tunnelsHTTP(x.in.Upgrade)) && x.chain.Spool.Fits(x.in.Body.Length)
 }
 
 func isGRPC(h message.Header) bool {

@@ -3,6 +3,7 @@ package filter
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -25,6 +26,21 @@ func (x *exchange) reportFailure(server string, err error) {
 	x.chain.Log.Warn("ingress: a request has failed", "route", f.Route.String(), "server", server, "cause", cause,
 		"error", fmt.Sprintf("%.500s", err))
 	x.chain.Failed(f)
+}
+
+// ReportEjection is for upstream.Dialer.Ejected.
+func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend netip.AddrPort, err error) {
+	f := model.Failure{Backend: backend, At: time.Now()}
+	if !c.failures.due(failure{pool: p, server: backend.String()}, f.At) {
+		return
+	}
+	c.Log.Warn("ingress: a backend is unreachable, and is avoided until it accepts connections", "backend", backend,
+		"error", err)
+	if route != nil {
+		cause, detail := upstream.CauseOf(err)
+		f.Route, f.Text = *route, fmt.Sprintf("a backend of %s is avoided, because %s%s", p.Title(), cause, detail)
+		c.Failed(f)
+	}
 }
 
 // failure is equal for the failures that are reported only once in a reportInterval.

@@ -43,7 +43,8 @@ func (x *exchange) forwardedHeader(h message.Header) message.Header {
 func buildHeader(x *exchange) bool {
 	in, out := x.in, &x.out
 	out.Header, out.Host, out.Informer = x.forwardedHeader(out.Header.Reset()), cmp.Or(in.Host, "backend"), x.responder
-	if out.Upgrade = in.Upgrade; tunnelsHTTP(in.Upgrade) {
+	out.Upgrade = x.upgrade()
+	if tunnelsHTTP(out.Upgrade) {
 		out.Upgrade = ""
 	}
 	if x.class != nil && x.rule.Run != nil && x.rule.Run.Plain {
@@ -86,6 +87,17 @@ func unforwarded(name string) bool {
 	return dropped.Has(name) || strings.IndexByte(name, '_') >= 0 || strings.IndexByte(name, '.') >= 0
 }
 
+// upgrade returns the protocols that the client wants to switch to. ingress-nginx needs no "Connection: upgrade", and
+// some proxies in front of it send none.
+func (x *exchange) upgrade() string {
+	if x.class != nil && x.in.Protocol == "HTTP/1.1" {
+		if protocol := x.in.Header.Get("Upgrade"); strings.EqualFold(protocol, "websocket") {
+			return protocol
+		}
+	}
+	return x.in.Upgrade
+}
+
 // tunnelsHTTP reports whether an upgrade would let requests reach the backend past every rule (h2c smuggling). The
 // request goes on without it.
 func tunnelsHTTP(protocols string) bool {
@@ -120,6 +132,7 @@ func forward(x *exchange) bool {
 	}
 	x.answer(0)
 	x.source, x.call.Client = fromBackend, upstream.Client{Request: x.in, Addr: x.addr}
+	x.call.Route = &x.rule.Source
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.fail(err)
 	}

@@ -118,7 +118,7 @@ func (x *exchange) rareValue(name string) string {
 	case "content_type", "content_length":
 		return r.Header.Get(dashes.Replace(name))
 	case "connection_upgrade":
-		if r.Upgrade != "" {
+		if x.upgrade() != "" {
 			return "upgrade"
 		}
 	case "msec":
@@ -142,8 +142,10 @@ func (x *exchange) rareValue(name string) string {
 		return x.fields(rest, ", ")
 	case begins("sent_http_"):
 		return x.response.Header.Join(dashes.Replace(rest))
+	case name == "upstream_http_set_cookie": // a browser would read a list as one cookie with broken attributes
+		return x.authHeader.Get("Set-Cookie")
 	case begins("upstream_http_"): // of the server of auth-url
-		return x.authHeader.Get(dashes.Replace(rest))
+		return x.authHeader.Join(dashes.Replace(rest))
 	case begins("upstream_cookie_"):
 		for line := range x.authHeader.Values("Set-Cookie") {
 			if value, ok := strings.CutPrefix(line, rest+"="); ok {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/sys/connlimit"
 )
@@ -24,9 +25,10 @@ type Call struct {
 	Choice
 	Limits
 	Client   Client
-	Endpoint *Endpoint // that has the request, or had it last; nil if none had
-	Retries  int       // attempts after the first
-	Trace    *Trace    // nil: the attempts are not recorded
+	Route    *model.ObjectRef // for Dialer.Ejected; may be nil
+	Endpoint *Endpoint        // that has the request, or had it last; nil if none had
+	Retries  int              // attempts after the first
+	Trace    *Trace           // nil: the attempts are not recorded
 
 	private *Endpoint     // the copy of Endpoint that has the request; nil without a login
 	timer   *attemptTimer // of the last attempt; nil if it has no limit
@@ -99,9 +101,9 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 	}
 	err := ErrNoBackend
 	for len(tried) < c.tries() {
-		e := c.choose(*p.endpoints.Load(), tried)
+		e := c.chooseReachable(*p.endpoints.Load(), tried)
 		if e == nil && c.Retry != nil { // all have had their turn
-			e = c.choose(*p.endpoints.Load(), nil)
+			e = c.chooseReachable(*p.endpoints.Load(), nil)
 		}
 		if last := p.last.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
 			// The rule was edited after the request had found it, so the request gets connections of its own.
@@ -125,6 +127,9 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 		var again bool
 		if again, err = c.Trace.run(e, attempt); err == nil {
 			e.avoid.Store(0)
+			if e.health.Load() != healthy { // cheaper than a write
+				e.health.Store(healthy)
+			}
 			return nil
 		}
 		if !again || errors.Is(err, connlimit.ErrNoRoom) {

@@ -27,11 +27,14 @@ type Dialer struct {
 	Life     context.Context // of all dials
 	Connect  time.Duration
 	Silence  time.Duration     // in which a backend sends or takes nothing
+	Ack      time.Duration     // see wire.Backend.AckTimeout; 0: its default
 	Names    *Names            // finds the backends behind names
 	Standard bool              // HTTP/1.1 is spoken by net/http
 	Budget   *connlimit.Budget // counts the connections; may be nil
 	// Lookup asks DNS for the names outside of the cluster; see LookupAt.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
+	// Ejected is called after each failed probe, with the Route of the Call that has caused the first. It may be nil.
+	Ejected func(route *model.ObjectRef, p *Pool, backend netip.AddrPort, err error)
 
 	cache  lookupCache
 	logins logins
@@ -89,6 +92,7 @@ func (d *Dialer) dial(ctx context.Context, owner message.Transport, addr netip.A
 	}
 	read, write := d.silence(u)
 	socket, err := wire.NewBackend(c, read, write)
+	socket.AckTimeout = cmp.Or(d.Ack, socket.AckTimeout)
 	top := net.Conn(socket)
 	if err == nil && secure != nil {
 		top, err = d.handshake(ctx, socket, u, secure)

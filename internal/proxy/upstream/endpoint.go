@@ -16,6 +16,8 @@ type Endpoint struct {
 	transport message.Transport
 	inFlight  atomic.Int64 // requests under way, and retired where no more may begin
 	avoid     atomic.Int64 // until when others are preferred, in Unix nanoseconds
+	health    atomic.Int32 // see probe.go
+	probing   atomic.Bool
 }
 
 type backendKey struct {

@@ -117,9 +117,14 @@ func (all *logins) forget(conn *message.Conn) {
 
 // send makes one attempt at an endpoint of a pool.
 func (c *Call) send(ctx context.Context, p *Pool, e *Endpoint, req *message.Request, res *message.Response) error {
+	transport := e.transport
 	if e == c.loggedIn || bindsConnection(req.Header) {
 		c.private = p.dialer.logins.begin(c.Client, p, e)
-		e = c.private
+		transport = c.private.transport
 	}
-	return e.transport.RoundTrip(ctx, req, res)
+	err := transport.RoundTrip(ctx, req, res)
+	if err != nil && (ctx.Err() != nil || TimedOut(err)) {
+		p.suspect(e, c.Route)
+	}
+	return err
 }

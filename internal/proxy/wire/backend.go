@@ -17,6 +17,8 @@ const Patience = 100 * time.Millisecond
 type Backend struct {
 	*Conn
 	Silence time.Duration // may be changed before the first Read
+	// AckTimeout is how long the other machine may acknowledge nothing. It may be changed before the first Read.
+	AckTimeout time.Duration
 
 	epoch   time.Time
 	active  atomic.Int64 // when the last write or pause has ended, since epoch
@@ -32,7 +34,7 @@ type Backend struct {
 // NewBackend takes over a TCP connection. The backend may send nothing for read, and take nothing for write.
 func NewBackend(c net.Conn, read, write time.Duration) (*Backend, error) {
 	conn, err := New(c, write)
-	return &Backend{Conn: conn, Silence: read, epoch: time.Now()}, err
+	return &Backend{Conn: conn, Silence: read, AckTimeout: time.Minute, epoch: time.Now()}, err
 }
 
 func (b *Backend) Read(p []byte) (int, error) {
@@ -43,11 +45,12 @@ func (b *Backend) Read(p []byte) (int, error) {
 	if len(b.ahead) > 0 {
 		b.active.Store(int64(now))
 	}
+	peer := liveness{due: now + b.AckTimeout}
 	for end := now + b.Silence; ; {
-		next := end
+		next := min(end, peer.due)
 		if b.request != nil {
 			if watchAt := time.Duration(b.active.Load()) + Patience; watchAt > now {
-				next = min(end, watchAt)
+				next = min(next, watchAt)
 			} else {
 				b.watch()
 			}
@@ -69,6 +72,9 @@ func (b *Backend) Read(p []byte) (int, error) {
 			end = now + b.Silence
 		} else if end = max(end, time.Duration(b.active.Load())+b.Silence); end <= now {
 			return 0, err
+		}
+		if peer.lost(b, now) {
+			return 0, b.failure("read", unix.ETIMEDOUT)
 		}
 	}
 }

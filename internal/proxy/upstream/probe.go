@@ -1,0 +1,69 @@
+package upstream
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/sys/connlimit"
+	"minato/internal/sys/wake"
+)
+
+// A client that gives up proves nothing about its backend: its deadline may be short, or the backend's packets may be
+// dropped. So the proxy connects to that backend by itself, with the whole timeout, and only this probe can eject it.
+
+// The values of Endpoint.health. Any response makes an endpoint healthy.
+const (
+	healthy = iota
+	suspected
+	ejected
+)
+
+// probeDelay spares a backend the probe if it answers other requests.
+const probeDelay = time.Second
+
+// suspect probes an endpoint after a request has ended there without a response. route may be nil.
+func (p *Pool) suspect(e *Endpoint, route *model.ObjectRef) {
+	e.health.CompareAndSwap(healthy, suspected)
+	if e.probing.Swap(true) {
+		return
+	}
+	go func() { // ends with the Dialer's Life at the latest
+		defer e.probing.Store(false)
+		for pause := probeDelay; wake.Sleep(p.dialer.Life, pause) == nil && e.inDoubt(); pause = avoidFor {
+			p.probe(e, route)
+		}
+	}()
+}
+
+func (e *Endpoint) inDoubt() bool { return e.health.Load() != healthy && e.inFlight.Load() < retired }
+
+func (p *Pool) probe(e *Endpoint, route *model.ObjectRef) {
+	d := p.dialer
+	conn, err := d.connect(d.Life, nil, e.Addr, p.Upstream)
+	switch {
+	case err == nil:
+		conn.Close()
+		e.health.Store(healthy)
+	case d.Life.Err() == nil && !errors.Is(err, connlimit.ErrNoRoom) && e.inDoubt():
+		e.health.Store(ejected)
+		e.transport.CloseIdle() // after its return, these would still wait for their next retransmission
+		if d.Ejected != nil {
+			d.Ejected(route, p, e.Addr, err)
+		}
+	}
+}
+
+func (e *Endpoint) isEjected() bool { return e.health.Load() == ejected }
+
+// chooseReachable is choose, but takes an ejected endpoint only if there is no other.
+func (c *Choice) chooseReachable(all, tried []*Endpoint) *Endpoint {
+	e := c.choose(all, tried)
+	if e != nil && e.isEjected() {
+		if other := c.choose(slices.DeleteFunc(slices.Clone(all), (*Endpoint).isEjected), tried); other != nil {
+			return other
+		}
+	}
+	return e
+}

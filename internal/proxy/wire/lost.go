@@ -1,0 +1,34 @@
+package wire
+
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// liveness finds out during one Read whether the other machine is gone. Silence cannot tell, because each write of
+// another stream prolongs it. gRPC servers punish frequent pings, and TCP_USER_TIMEOUT also ends a living peer whose
+// window stays closed. So it asks the kernel whether retransmissions and keepalive probes get an ACK.
+type liveness struct {
+	due     time.Duration // the next check, since the Backend's epoch
+	suspect bool
+}
+
+// lost needs two checks to say yes, because an ACK may be on its way.
+func (l *liveness) lost(b *Backend, now time.Duration) bool {
+	if now < l.due {
+		return false
+	}
+	tcp := new(unix.TCPInfo)
+	_ = b.raw.Control(func(fd uintptr) { // an error shows in the next read
+		if state, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			tcp = state
+		}
+	})
+	left := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
+	// The probes of a closed window are up to two minutes apart, so one that is lost proves nothing.
+	unanswered := tcp.Probes > 1 || tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv
+	before := l.suspect
+	l.suspect, l.due = left <= 0 && unanswered, now+max(left, b.AckTimeout/30)
+	return before && l.suspect
+}
