@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
-	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	v1 "k8s.io/api/core/v1"
@@ -45,8 +43,8 @@ const pullNotice = 2 * time.Second
 type Registries interface {
 	// Refresh makes the runtime use the current settings.
 	Refresh()
-	// Diagnose reports whether a registry has settings, and what is wrong with them or with their hosts.
-	Diagnose(ctx context.Context, registry string) (configured bool, problem error)
+	// Diagnose returns the real cause of a pull that the runtime has ended with the message "not found".
+	Diagnose(ctx context.Context, image string, login authn.Basic, message string) string
 }
 
 // imagePuller pulls the images of containers, and delays the next attempt after a failure.
@@ -145,8 +143,10 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 			return "", &startError{reason: reasonErrImagePull, message: ctx.Err().Error()}
 		}
 		message := status.Convert(err).Message()
-		if status.Code(err) == codes.NotFound {
-			message = p.explainNotFound(ctx, name, repository, auths[len(auths)-1], message)
+		if status.Code(err) == codes.NotFound && p.registries != nil {
+			last := auths[len(auths)-1] // a pull secret has only a name and a password
+			login := authn.Basic{Username: last.GetUsername(), Password: last.GetPassword()}
+			message = p.registries.Diagnose(ctx, name, login, message)
 		}
 		p.recorder.container(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
 			fmt.Sprintf("Failed to pull image %q: %s", c.Image, message))
@@ -160,41 +160,6 @@ func (p *imagePuller) pull(ctx context.Context, pod *v1.Pod, c *v1.Container, sa
 			response.GetImage().GetSize()))
 	p.succeed(key)
 	return ref, nil
-}
-
-// explainNotFound improves the runtime's message about an image that it did not find. A registry with settings is not
-// asked directly, because that would bypass its mirrors and its CA.
-func (p *imagePuller) explainNotFound(ctx context.Context, image, repository string, auth *cri.AuthConfig,
-	message string) string {
-	if p.registries != nil {
-		registry, _, _ := strings.Cut(repository, "/")
-		switch configured, problem := p.registries.Diagnose(ctx, registry); {
-		case problem != nil:
-			return message + "; " + problem.Error()
-		case configured:
-			return message
-		}
-	}
-	if err := askRegistry(ctx, image, auth); err != nil {
-		return err.Error()
-	}
-	return message
-}
-
-// askRegistry returns what is wrong with an image that was not found, or with its registry. containerd 2 asks minato
-// first, and then hides all other errors behind the one that minato does not have the image.
-func askRegistry(ctx context.Context, image string, auth *cri.AuthConfig) error {
-	ref, err := name.ParseReference(image)
-	if err != nil {
-		return err
-	}
-	as := authn.Anonymous
-	if auth != nil {
-		as = authn.FromConfig(authn.AuthConfig{Username: auth.Username, Password: auth.Password, Auth: auth.Auth,
-			IdentityToken: auth.IdentityToken, RegistryToken: auth.RegistryToken})
-	}
-	_, err = remote.Head(ref, remote.WithContext(ctx), remote.WithAuth(as))
-	return err
 }
 
 // credentials returns the credentials to try for a repository, from the pod's imagePullSecrets. Without any it returns

@@ -105,7 +105,7 @@ func newWorld(t *testing.T, ns netns.NS, objects ...apiruntime.Object) *world {
 		NodeName: nodeName, Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Netns: ns,
 		PodCIDRs: []string{"10.9.0.0/24"},
 		Client:   w.client, Services: services.Lister(), ServicesSynced: synced,
-		Runtime: cri, Images: images, Exits: daemon.Exits,
+		Runtime: cri, Images: images, Exits: daemon.Exits, Registries: daemon.Registries,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, ClusterDomain: "cluster.local",
 		HostResolvConf: resolvConf(t),
 		Serving:        func() *tls.Certificate { return &serving }, ClientCA: w.roots,

@@ -1,67 +1,137 @@
 package registries
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
+	"fmt"
+	"maps"
 	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
+	"k8s.io/kubernetes/pkg/util/parsers"
 )
 
-// Diagnose reports whether a registry, such as docker.io, has settings. The error says what is wrong with them, or
-// which of their hosts cannot be reached: containerd 2 hides that behind "not found". Only hosts that the settings name
-// are asked, and without credentials.
-func (f *Folder) Diagnose(ctx context.Context, name string) (configured bool, problem error) {
-	folders := []string{name, defaultFolder} // in containerd's order
+// manifestPause is how long Diagnose does not ask again for a manifest that it has received. Docker Hub counts only
+// such a download as a pull, and not a HEAD, a blob or a refused request.
+const manifestPause = time.Hour
+
+var (
+	// failedDownload finds the digest of a manifest or a blob in containerd's message.
+	failedDownload = regexp.MustCompile(`(/manifests/|content descriptor )(\w+:[0-9a-f]+)`)
+	// query matches the query of a URL, which may have a token.
+	query = regexp.MustCompile(`\?[^\s"]+`)
+)
+
+// Diagnose returns the cause of a pull that containerd has ended with the message "not found". containerd reports the
+// answer of its first host, which is the mirror of loaded images. So Diagnose repeats the one request that has failed,
+// at the other hosts that containerd has tried.
+func (f *Folder) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
+	repository, tag, digest, err := parsers.ParseImageName(image)
+	if err != nil {
+		return message
+	}
+	p := probe{method: http.MethodHead, object: "manifests/" + cmp.Or(digest, tag), login: login}
+	p.registry, p.repository, _ = strings.Cut(repository, "/")
+	settings := f.settingsOf(p.registry)
+	if settings.err != nil {
+		return message + "; " + settings.err.Error()
+	}
+	action, capability, counted := "resolve the image", "resolve", false
+	if failed := failedDownload.FindStringSubmatch(message); failed != nil {
+		kind := "blob"
+		if failed[1] == "/manifests/" {
+			kind, counted = "manifest", true
+		}
+		digest = failed[2]
+		p.method, p.object, action = http.MethodGet, kind+"s/"+digest, "download "+kind+" "+digest
+		message = action + ": the request failed, and containerd does not report the cause"
+	}
+	if digest != "" {
+		capability = "pull"
+	}
+	if counted && f.wasReceived(digest) {
+		return message
+	}
+	var causes []string
+	missing := p.method == http.MethodHead // stays true if containerd is right
+	for _, h := range append(settings.hosts, settings.server) {
+		if !h.can(capability) {
+			continue
+		}
+		err := p.send(ctx, h)
+		if err == nil {
+			if counted {
+				f.recordReceived(digest)
+			}
+			return message
+		}
+		if cause, status := describe(err); cause != "" {
+			causes = append(causes, fmt.Sprintf("%.400s", query.ReplaceAllString(cause, "")))
+			missing = missing && status == http.StatusNotFound
+		}
+	}
+	if missing || len(causes) == 0 {
+		return message
+	}
+	return action + ": " + strings.Join(causes, "; ")
+}
+
+// settingsOf returns the settings that containerd uses for a registry, such as docker.io.
+func (f *Folder) settingsOf(name string) registry {
+	folders := []string{name} // in containerd's order
 	if i := strings.LastIndexByte(name, ':'); i > 0 {
-		folders = []string{name[:i] + "_" + name[i+1:] + "_", name, defaultFolder}
+		folders = []string{name[:i] + "_" + name[i+1:] + "_", name}
 	}
 	all := readAll(f.Source)
 	for _, folder := range folders {
-		r, ok := all[folder]
-		if !ok {
-			continue
+		if r, ok := all[folder]; ok {
+			return r
 		}
-		if r.err != nil || f.Containerd1 { // containerd 1.x says "not found" only if every host does
-			return true, r.err
-		}
-		if r.server.url == "" && len(r.server.authorities) > 0 && folder != defaultFolder {
-			r.server.url = "https://" + name
-		}
-		for _, h := range append(r.hosts, r.server) {
-			if h.url != "" {
-				problem = errors.Join(problem, h.ping(ctx))
-			}
-		}
-		return true, problem
 	}
-	return false, nil
+	return all[defaultFolder]
 }
 
-// ping returns an error if the host does not answer over HTTP. Any answer will do.
-func (h host) ping(ctx context.Context) error {
-	u, err := h.parseURL()
-	if err != nil {
-		return err
+func (h host) can(capability string) bool {
+	return h.url == "" || len(h.Capabilities) == 0 ||
+		slices.ContainsFunc(h.Capabilities, func(c string) bool { return strings.EqualFold(c, capability) })
+}
+
+func (f *Folder) wasReceived(digest string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.received, func(_ string, at time.Time) bool { return time.Since(at) > manifestPause })
+	return !f.received[digest].IsZero()
+}
+
+func (f *Folder) recordReceived(digest string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.received == nil {
+		f.received = map[string]time.Time{}
 	}
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		return err
+	f.received[digest] = time.Now()
+}
+
+// describe names the host that has failed, which may be the target of a redirect or a token server. It leaves out URLs
+// and error pages, because they may have tokens. The cause is empty for an error that containerd need not have had.
+func describe(err error) (cause string, status int) {
+	if refused, ok := errors.AsType[*transport.Error](err); ok {
+		status = refused.StatusCode
+		cause = fmt.Sprintf("%s answers %d %s", refused.Request.URL.Host, status, http.StatusText(status))
+		for _, e := range refused.Errors {
+			cause += ": " + strings.ToLower(string(e.Code)) + ": " + e.Message
+		}
+	} else if failed, ok := errors.AsType[*url.Error](err); ok {
+		if u, err := url.Parse(failed.URL); err == nil {
+			cause = fmt.Sprintf("cannot reach %s: %v", u.Host, failed.Err)
+		}
 	}
-	roots.AppendCertsFromPEM(h.authorities)
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: &tls.Config{
-		RootCAs: roots, Certificates: h.certificates, InsecureSkipVerify: h.SkipVerify != nil && *h.SkipVerify}}
-	client := &http.Client{Transport: transport, Timeout: 10 * time.Second,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	request, err := http.NewRequestWithContext(ctx, http.MethodHead, u.Scheme+"://"+u.Host+"/v2/", nil)
-	if err != nil {
-		return err
-	}
-	response, err := client.Do(request)
-	if err != nil {
-		return err
-	}
-	return response.Body.Close()
+	return cause, status
 }

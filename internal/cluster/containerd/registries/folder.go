@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"minato/internal/sys/atomicfile"
 )
@@ -96,7 +97,8 @@ type Folder struct {
 	MirrorAuth  string // header Authorization of requests to that mirror
 	Containerd1 bool   // the reader is containerd 1.x
 
-	mu sync.Mutex
+	mu       sync.Mutex
+	received map[string]time.Time // when Diagnose has received a manifest, by its digest
 }
 
 // Refresh is Sync for callers that leave the report to others.

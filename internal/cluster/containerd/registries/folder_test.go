@@ -1,9 +1,6 @@
 package registries
 
 import (
-	"encoding/pem"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -109,23 +106,5 @@ func TestABrokenFolderIsNamedAndLeavesOnlyLoadedImages(t *testing.T) {
 		if problems := Check(source); len(problems) != 1 || !problems[0].Broken {
 			t.Errorf("%s: problems %v", source, problems)
 		}
-	}
-}
-
-func TestDiagnoseAsksWithTheCAOfTheSettings(t *testing.T) {
-	server := httptest.NewTLSServer(http.NotFoundHandler())
-	defer server.Close()
-	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	name := server.Listener.Addr().String()
-	f := folderOf(t, map[string]string{strings.Replace(name, ":", "_", 1) + "_/ca.crt": "\ufeff" + string(ca),
-		"no-ca.test/hosts.toml": `[host."` + server.URL + `"]`})
-	if configured, err := f.Diagnose(t.Context(), name); !configured || err != nil {
-		t.Errorf("with the CA: %v, %v", configured, err)
-	}
-	if _, err := f.Diagnose(t.Context(), "no-ca.test"); err == nil || !strings.Contains(err.Error(), "x509") {
-		t.Errorf("without the CA: %v", err)
-	}
-	if configured, err := f.Diagnose(t.Context(), "other.test"); configured || err != nil {
-		t.Errorf("without settings: %v, %v", configured, err)
 	}
 }

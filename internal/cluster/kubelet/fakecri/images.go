@@ -63,7 +63,7 @@ func (i *Images) ListImages(context.Context, *cri.ImageFilter) (list []*cri.Imag
 	return list, nil
 }
 
-// PullImage pulls an image from the registry. Its error is not NotFound, after which a kubelet asks the real registry.
+// PullImage pulls an image from the registry.
 func (i *Images) PullImage(_ context.Context, spec *cri.ImageSpec, _ *cri.AuthConfig,
 	_ *cri.PodSandboxConfig) (string, error) {
 	i.mu.Lock()
