@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/Masterminds/semver/v3"
 	"github.com/spf13/cobra"
 
+	"minato/internal/cluster/apiserver/kubeversion"
 	"minato/internal/source/manifest"
 	"minato/internal/source/manifest/helm"
 	"minato/internal/source/manifest/repository"
@@ -20,6 +22,7 @@ type manifestFlags struct {
 	manifest.Input
 	recursive, helm bool
 	chartHosts      []string
+	kubeVersion     string
 }
 
 func (m *manifestFlags) add(c *cobra.Command) {
@@ -32,13 +35,21 @@ func (m *manifestFlags) add(c *cobra.Command) {
 	c.Flags().StringSliceVar(&m.chartHosts, "helm-download", nil,
 		"also download charts: from any public host, or only from these `hosts`; implies --helm")
 	c.Flags().Lookup("helm-download").NoOptDefVal = helm.AnyHost
+	c.Flags().StringVar(&m.kubeVersion, "kube-version", kubeversion.Version,
+		"with --helm, the Kubernetes `version` that charts see")
 	c.PreRunE = func(c *cobra.Command, _ []string) error { return m.findHelm(c) }
 }
 
 func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
+	wanted := m.helm || c.Flags().Changed("helm-download")
+	_, errVersion := semver.NewVersion(m.kubeVersion)
 	switch {
-	case !m.helm && !c.Flags().Changed("helm-download"):
+	case !wanted && c.Flags().Changed("kube-version"):
+		return UsageError(errors.New("--kube-version is for charts, so it needs --helm"))
+	case !wanted:
 		return nil
+	case errVersion != nil || !strings.Contains(m.kubeVersion, "."):
+		return UsageError(errors.New("--kube-version takes a version, as in --kube-version=1.33"))
 	case !m.given():
 		return UsageError(errors.New("--helm and --helm-download are for manifests, so they need -f or -k"))
 	case slices.ContainsFunc(m.chartHosts, func(host string) bool {
@@ -46,7 +57,7 @@ func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
 	}):
 		return UsageError(errors.New("--helm-download takes hosts, as in --helm-download=charts.example.com,*.example.org"))
 	}
-	m.Helm, err = helm.New(c.Context(), m.chartHosts, c.ErrOrStderr())
+	m.Helm, err = helm.New(c.Context(), m.kubeVersion, m.chartHosts, c.ErrOrStderr())
 	return err
 }
 

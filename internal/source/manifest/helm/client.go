@@ -81,8 +81,8 @@ func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // get leaves the URL out of its errors, since that may contain a token.
-func (c *client) get(u *url.URL) ([]byte, error) {
-	request := (&http.Request{Method: http.MethodGet, URL: u}).WithContext(c.ctx)
+func (c *client) get(u *url.URL, header http.Header) ([]byte, error) {
+	request := (&http.Request{Method: http.MethodGet, URL: u, Header: header}).WithContext(c.ctx)
 	answer, err := (&http.Client{Transport: c, Timeout: downloadTime}).Do(request)
 	if err != nil {
 		return nil, errors.Unwrap(err)

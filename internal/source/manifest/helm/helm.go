@@ -33,35 +33,36 @@ const (
 // maxRendered limits the output of all runs, which stays in memory.
 const maxRendered = 256 << 20
 
-// kubeVersion and apiVersions describe the cluster to charts that ask. Helm itself lists no kinds and no CRDs.
-const (
-	kubeVersion = "1.34.0"
-	apiVersions = "networking.k8s.io/v1/Ingress,networking.k8s.io/v1/IngressClass,networking.k8s.io/v1/NetworkPolicy," +
-		"apps/v1/Deployment,batch/v1/CronJob,policy/v1/PodDisruptionBudget,autoscaling/v2/HorizontalPodAutoscaler," +
-		"gateway.networking.k8s.io/v1,gateway.networking.k8s.io/v1/Gateway,gateway.networking.k8s.io/v1/HTTPRoute," +
-		"gateway.networking.k8s.io/v1/GRPCRoute,cert-manager.io/v1,cert-manager.io/v1/Certificate," +
-		"monitoring.coreos.com/v1,monitoring.coreos.com/v1/ServiceMonitor,monitoring.coreos.com/v1/PodMonitor," +
-		"monitoring.coreos.com/v1/PrometheusRule"
-)
+// apiVersions describes the cluster to charts that ask. Helm itself lists no kinds and no CRDs.
+const apiVersions = "networking.k8s.io/v1/Ingress,networking.k8s.io/v1/IngressClass," +
+	"networking.k8s.io/v1/NetworkPolicy,apps/v1/Deployment,batch/v1/CronJob," +
+	"policy/v1/PodDisruptionBudget,autoscaling/v2/HorizontalPodAutoscaler," +
+	"gateway.networking.k8s.io/v1,gateway.networking.k8s.io/v1/Gateway,gateway.networking.k8s.io/v1/HTTPRoute," +
+	"gateway.networking.k8s.io/v1/GRPCRoute,cert-manager.io/v1,cert-manager.io/v1/Certificate," +
+	"monitoring.coreos.com/v1,monitoring.coreos.com/v1/ServiceMonitor,monitoring.coreos.com/v1/PodMonitor," +
+	"monitoring.coreos.com/v1/PrometheusRule"
 
 // Renderer runs Helm. Its methods may be called from several goroutines.
 type Renderer struct {
-	ctx      context.Context
-	program  string
-	store    *store
-	slots    chan struct{}
-	timeout  time.Duration
-	outputs  once[[]byte]
-	rendered atomic.Int64 // bytes
+	ctx         context.Context
+	program     string
+	kubeVersion string
+	store       *store
+	slots       chan struct{}
+	timeout     time.Duration
+	outputs     once[[]byte]
+	rendered    atomic.Int64 // bytes
 }
 
-// New finds Helm. Charts may be downloaded from hosts; see AnyHost. progress gets a line for each download.
-func New(ctx context.Context, hosts []string, progress io.Writer) (*Renderer, error) {
+// New finds Helm. Charts see kubeVersion, unless their release has its own. They may be downloaded from hosts; see
+// AnyHost. progress gets a line for each download.
+func New(ctx context.Context, kubeVersion string, hosts []string, progress io.Writer) (*Renderer, error) {
 	program, err := exec.LookPath("helm")
 	if err != nil {
 		return nil, fmt.Errorf("--helm needs Helm 3.16 or later: %w", err)
 	}
-	r := &Renderer{ctx: ctx, program: program, slots: make(chan struct{}, min(runtime.GOMAXPROCS(0), 4)), timeout: maxTime}
+	r := &Renderer{ctx: ctx, program: program, kubeVersion: kubeVersion,
+		slots: make(chan struct{}, min(runtime.GOMAXPROCS(0), 4)), timeout: maxTime}
 	if r.store, err = newStore(ctx, hosts, progress); err != nil {
 		return nil, err
 	}
@@ -86,7 +87,7 @@ func (r refusal) Error() string { return string(r) }
 // its own before "--".
 func (r *Renderer) template(rel Release, values []byte) ([]byte, error) {
 	args := []string{"template", "--values=-", "--skip-schema-validation", "--namespace=" + rel.Namespace,
-		"--kube-version=" + cmp.Or(rel.KubeVersion, kubeVersion),
+		"--kube-version=" + cmp.Or(rel.KubeVersion, r.kubeVersion),
 		"--api-versions=" + strings.Join(append([]string{apiVersions}, rel.APIVersions...), ",")}
 	for _, s := range rel.Settings {
 		args = append(args, s.flag())

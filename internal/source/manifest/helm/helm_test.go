@@ -26,7 +26,7 @@ func write(t *testing.T, file, text string) {
 
 // render returns the objects and the problems of a chart with one template.
 func render(t *testing.T, template string, change func(*Renderer, *Release)) (out string) {
-	r, err := New(t.Context(), nil, io.Discard)
+	r, err := New(t.Context(), "1.30.0", nil, io.Discard)
 	if err != nil {
 		return err.Error()
 	}

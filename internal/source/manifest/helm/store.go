@@ -52,7 +52,9 @@ var errNoDownloads = errors.New("--helm-download fetches it")
 
 // archive returns the file of a chart from a repository.
 func (s *store) archive(c Chart) (string, error) {
-	c.Repository = strings.TrimRight(c.Repository, "/")
+	if !strings.Contains(c.Repository, "?") { // a token in the query may end with a slash
+		c.Repository = strings.TrimRight(c.Repository, "/")
+	}
 	file := filepath.Join(s.folder, fmt.Sprintf("%x.tgz", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", c.Repository,
 		c.Name, c.Version, c.PlainHTTP))))
 	return s.archives.do(file, func() (string, error) {
@@ -109,7 +111,7 @@ func (s *store) download(u *url.URL, c Chart, name, file string) (err error) {
 func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
 	at := repository.JoinPath("index.yaml")
 	all, err := s.indexes.do(at.String(), func() (index, error) {
-		text, err := s.get(at)
+		text, err := s.get(at, nil)
 		if s.fetched.Add(int64(len(text))); err != nil {
 			return nil, err
 		}
@@ -127,13 +129,20 @@ func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
 		return nil, errNoVersion
 	}
 	e := all[c.Name][i]
-	if at, err = at.Parse(e.url); err != nil {
+	link, err := url.Parse(e.url)
+	if err != nil {
 		return nil, errors.New("the index has no valid URL for it")
-	} else if at.Scheme == "oci" {
+	}
+	at = at.ResolveReference(link)
+	if !link.IsAbs() && at.Host == repository.Host { // the query may have a token, which is not for other hosts
+		at.RawQuery = cmp.Or(repository.RawQuery, at.RawQuery)
+	}
+	if at.Scheme == "oci" {
 		at.Path, _, _ = strings.Cut(at.Path, ":")
 		return s.pull(at, e.version, false)
 	}
-	return s.get(at)
+	// Some servers declare the archive's own gzip as a Content-Encoding. With this header, net/http does not unpack it.
+	return s.get(at, http.Header{"Accept-Encoding": {"identity"}})
 }
 
 var errNoVersion = errors.New("the repository has no such chart or version")

@@ -1,6 +1,8 @@
 package helm
 
 import (
+	"bytes"
+	"compress/gzip"
 	"fmt"
 	"io"
 	"log"
@@ -82,4 +84,70 @@ func TestDownloads(t *testing.T) {
 	expect(host, "http://"+host+"/dense", "", "too many entries")
 	expect(host, "http://"+host, "1.2.0", gzipMagic+"1.2.0")
 	expect(host, "file:///charts", "", "is no URL")
+}
+
+// downloadLinked downloads a chart from a repository whose index has a link, in which PORT is the repository's port.
+func downloadLinked(t *testing.T, repository, link string, archive http.HandlerFunc) string {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/charts/index.yaml" {
+			archive(w, r)
+			return
+		}
+		_, port, _ := strings.Cut(r.Host, ":")
+		w.Header().Set("Content-Encoding", "gzip")
+		w.Write(compress("entries: {web: [{version: 1.0.0, urls: ['" + strings.ReplaceAll(link, "PORT", port) + "']}]}"))
+	}))
+	defer server.Close()
+	s := &store{client: newClient(t.Context(), []string{"127.0.0.1", "localhost"}), folder: t.TempDir(),
+		progress: log.New(io.Discard, "", 0)}
+	file, err := s.archive(Chart{Repository: server.URL + repository, Name: "web"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	content, _ := os.ReadFile(file)
+	return string(content)
+}
+
+func compress(text string) []byte {
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	w.Write([]byte(text))
+	w.Close()
+	return packed.Bytes()
+}
+
+func TestAnArchiveWithAContentEncodingStaysCompressed(t *testing.T) {
+	archive := compress("tar")
+	for _, link := range []string{"/web.tgz", "/moved"} {
+		got := downloadLinked(t, "/charts", link, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/moved" {
+				http.Redirect(w, r, "/web.tgz", http.StatusFound)
+				return
+			}
+			w.Header().Set("Content-Encoding", "gzip")
+			w.Write(archive)
+		})
+		if got != string(archive) {
+			t.Errorf("%s: got %q", link, got)
+		}
+	}
+}
+
+func TestARelativeLinkGetsTheQueryOfTheRepository(t *testing.T) {
+	for _, c := range []struct{ repository, link, want string }{
+		{"/charts?sig=a%2B", "web.tgz", "/charts/web.tgz?sig=a%2B"},
+		{"/charts/?sig=a/", "../web.tgz", "/web.tgz?sig=a/"},
+		{"/charts?sig=a", "/web.tgz?own", "/web.tgz?sig=a"},
+		{"/charts", "web.tgz?own", "/charts/web.tgz?own"},
+		{"/charts?sig=a", "http://127.0.0.1:PORT/web.tgz?own", "/web.tgz?own"},
+		{"/charts?sig=a", "//localhost:PORT/web.tgz", "/web.tgz"},
+	} {
+		got := downloadLinked(t, c.repository, c.link, func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprint(w, gzipMagic, r.RequestURI)
+		})
+		if got != gzipMagic+c.want {
+			t.Errorf("%s in %s: got %q, want %q", c.link, c.repository, got, c.want)
+		}
+	}
 }
