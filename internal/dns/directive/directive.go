@@ -142,10 +142,19 @@ func (b *Block) Answer(q Question) (*Reply, error) {
 	return b.fromHosts(q), nil
 }
 
+// Pool is a *forward.Pool. As an interface, it keeps the forwarder with its sockets and metrics out of programs that
+// only read a Corefile.
+type Pool interface {
+	Cached(forward.Question) *forward.Answer
+	Ask(forward.Question, forward.Client, func(*forward.Answer))
+	Usable() bool
+	Close()
+}
+
 // Route is a compiled forward.Rule.
 type Route struct {
 	forward.Rule
-	Pool *forward.Pool // not set by Compile
+	Pool Pool // not set by Compile
 
 	zone   string   // wire
 	except []string // wire

@@ -138,7 +138,8 @@ func (f *Forwarder) Close() {
 func (f *Forwarder) ClearCache() { f.cache.clear() }
 
 // Cached returns the answer in the cache, or nil. It renews answers that are often used before they expire.
-func (f *Forwarder) Cached(p *Pool, q Question) *Answer {
+func (p *Pool) Cached(q Question) *Answer {
+	f := p.f
 	if len(p.caching.Zones) == 0 {
 		return nil
 	}
@@ -160,7 +161,8 @@ func (f *Forwarder) Cached(p *Pool, q Question) *Answer {
 
 // Ask looks up the answer for a client, and then calls deliver once, possibly before Ask returns. Above the limit of a
 // Corefile, the answer is REFUSED, as with CoreDNS. Above a limit of ours, it is SERVFAIL.
-func (f *Forwarder) Ask(p *Pool, q Question, client Client, deliver func(*Answer)) {
+func (p *Pool) Ask(q Question, client Client, deliver func(*Answer)) {
+	f := p.f
 	f.mu.Lock()
 	l := f.lookups[key{q, p}]
 	var now *Answer

@@ -24,10 +24,10 @@ func start(t testing.TB, r Rule) (p *Pool, at string) {
 			panic(err)
 		}
 		q, answer := Question{Name: string(name[:n]), Type: m.Question[0].Qtype}, make(chan *Answer, 1)
-		if a := f.Cached(p, q); a != nil {
+		if a := p.Cached(q); a != nil {
 			answer <- a
 		} else {
-			f.Ask(p, q, Client{Addr: netip.MustParseAddrPort(w.RemoteAddr().String()).Addr()},
+			p.Ask(q, Client{Addr: netip.MustParseAddrPort(w.RemoteAddr().String()).Addr()},
 				func(a *Answer) { answer <- a })
 		}
 		a := <-answer

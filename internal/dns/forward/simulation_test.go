@@ -155,10 +155,10 @@ func (s *simulation) askAs(client Client, p *Pool, name string) (string, time.Du
 	wire := make([]byte, 255)
 	n, _ := mdns.PackDomainName(name, wire, 0, nil, false)
 	q, began := Question{Name: string(wire[:n]), Type: mdns.TypeA}, time.Now()
-	a := s.f.Cached(p, q)
+	a := p.Cached(q)
 	if a == nil {
 		answer := make(chan *Answer, 1)
-		s.f.Ask(p, q, client, func(a *Answer) { answer <- a })
+		p.Ask(q, client, func(a *Answer) { answer <- a })
 		a = <-answer
 	}
 	records, err := a.Records()

@@ -37,7 +37,7 @@ func (r *responder) outside(set *directive.Blocks, out, b []byte) []byte {
 func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 	complete func(q *query, out []byte, a *forward.Answer) []byte) []byte {
 	question := forward.Question{Name: name, Type: r.q.qtype, DNSSEC: r.q.do, CheckingDisabled: r.q.flags&flagCD != 0}
-	if a := r.s.forward.Cached(route.Pool, question); a != nil {
+	if a := route.Pool.Cached(question); a != nil {
 		out = complete(&r.q, out, a)
 		r.count.reply(r.zone, rcode(out))
 		r.s.logFailure(&r.q, a)
@@ -46,7 +46,7 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 	p := &pending{s: r.s, q: r.q, head: bytes.Clone(b[:r.q.end]), count: r.count, zone: r.zone, began: r.began,
 		complete: complete, send: r.later()}
 	tcp := r.q.limit == maxTCP && r.aliases == 0 // the target of an alias has this limit over UDP too
-	r.s.forward.Ask(route.Pool, question, forward.Client{Addr: r.client, TCP: tcp}, p.deliver)
+	route.Pool.Ask(question, forward.Client{Addr: r.client, TCP: tcp}, p.deliver)
 	return out[:0]
 }
 

@@ -142,13 +142,13 @@ func (s *Server) Configure(c directive.Settings) error {
 	if err != nil {
 		return err
 	}
-	var before *directive.Route
+	last := map[string]*forward.Pool{} // of each server block
 	for r := range next.Routes() {
-		r.Pool = s.forward.NewPool(r.Rule)
-		if before != nil && before.Server == r.Server {
-			before.Pool.SetNext(r.Pool)
+		pool := s.forward.NewPool(r.Rule)
+		if before := last[r.Server]; before != nil {
+			before.SetNext(pool)
 		}
-		before = r
+		r.Pool, last[r.Server] = pool, pool
 	}
 	old := s.settings.Swap(next)
 	s.forward.ClearCache()
