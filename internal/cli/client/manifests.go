@@ -42,7 +42,7 @@ func (m *manifestFlags) add(c *cobra.Command) {
 
 func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
 	wanted := m.helm || c.Flags().Changed("helm-download")
-	_, errVersion := semver.NewVersion(m.kubeVersion)
+	version, errVersion := semver.NewVersion(strings.TrimSuffix(m.kubeVersion, "+")) // as EKS and GKE write it
 	switch {
 	case !wanted && c.Flags().Changed("kube-version"):
 		return UsageError(errors.New("--kube-version is for charts, so it needs --helm"))
@@ -57,7 +57,7 @@ func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
 	}):
 		return UsageError(errors.New("--helm-download takes hosts, as in --helm-download=charts.example.com,*.example.org"))
 	}
-	m.Helm, err = helm.New(c.Context(), m.kubeVersion, m.chartHosts, c.ErrOrStderr())
+	m.Helm, err = helm.New(c.Context(), "v"+version.String(), m.chartHosts, c.ErrOrStderr())
 	return err
 }
 

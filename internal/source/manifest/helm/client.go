@@ -73,11 +73,17 @@ func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+	r = r.Clone(r.Context())
+	r.Header.Del("Referer") // after a redirect, it has the token in the repository's URL
 	answer, err := t.RoundTrip(r)
-	if err == nil {
-		answer.Body = http.MaxBytesReader(nil, answer.Body, maxBytes)
+	if err != nil {
+		return nil, err
 	}
-	return answer, err
+	if _, err := url.Parse(answer.Header.Get("Location")); err != nil { // net/http would quote it, with its token
+		answer.Header.Del("Location")
+	}
+	answer.Body = http.MaxBytesReader(nil, answer.Body, maxBytes)
+	return answer, nil
 }
 
 // get leaves the URL out of its errors, since that may contain a token.

@@ -1,8 +1,10 @@
 package helm
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
+	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -94,7 +96,7 @@ func (s *store) download(u *url.URL, c Chart, name, file string) (err error) {
 	s.fetched.Add(int64(len(content)))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
 		err = errTooLarge
-	} else if err == nil && !bytes.HasPrefix(content, []byte("\x1f\x8b")) {
+	} else if err == nil && !bytes.HasPrefix(content, []byte(gzipMagic)) {
 		err = errors.New("the answer is no archive")
 	}
 	if err := cmp.Or(err, os.MkdirAll(s.folder, 0o700)); err != nil {
@@ -142,7 +144,26 @@ func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
 		return s.pull(at, e.version, false)
 	}
 	// Some servers declare the archive's own gzip as a Content-Encoding. With this header, net/http does not unpack it.
-	return s.get(at, http.Header{"Accept-Encoding": {"identity"}})
+	content, err := s.get(at, http.Header{"Accept-Encoding": {"identity"}})
+	if err != nil {
+		return content, err
+	}
+	return withoutSecondGzip(content)
+}
+
+const gzipMagic = "\x1f\x8b"
+
+// withoutSecondGzip is for servers that compress every response, also an archive.
+func withoutSecondGzip(content []byte) ([]byte, error) {
+	outer, err := gzip.NewReader(bytes.NewReader(content))
+	if err != nil {
+		return content, nil
+	}
+	inner := bufio.NewReader(http.MaxBytesReader(nil, outer, maxBytes))
+	if start, _ := inner.Peek(len(gzipMagic)); string(start) != gzipMagic {
+		return content, nil
+	}
+	return io.ReadAll(inner)
 }
 
 var errNoVersion = errors.New("the repository has no such chart or version")

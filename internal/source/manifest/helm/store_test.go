@@ -8,6 +8,7 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -19,8 +20,6 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 )
-
-const gzipMagic = "\x1f\x8b"
 
 // mockRepository serves versions of the chart web in both ways. The content of each is its version.
 func mockRepository(t *testing.T) (host string) {
@@ -119,13 +118,17 @@ func compress(text string) []byte {
 
 func TestAnArchiveWithAContentEncodingStaysCompressed(t *testing.T) {
 	archive := compress("tar")
-	for _, link := range []string{"/web.tgz", "/moved"} {
+	for _, link := range []string{"/web.tgz", "/moved", "/twice"} {
 		got := downloadLinked(t, "/charts", link, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/moved" {
 				http.Redirect(w, r, "/web.tgz", http.StatusFound)
 				return
 			}
 			w.Header().Set("Content-Encoding", "gzip")
+			if r.URL.Path == "/twice" {
+				w.Write(compress(string(archive)))
+				return
+			}
 			w.Write(archive)
 		})
 		if got != string(archive) {
@@ -148,6 +151,24 @@ func TestARelativeLinkGetsTheQueryOfTheRepository(t *testing.T) {
 		})
 		if got != gzipMagic+c.want {
 			t.Errorf("%s in %s: got %q, want %q", c.link, c.repository, got, c.want)
+		}
+	}
+}
+
+func TestARedirectShowsNoToken(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if to := r.FormValue("to"); to != "" {
+			w.Header().Set("Location", to)
+			w.WriteHeader(http.StatusFound)
+		}
+		fmt.Fprint(w, "from [", r.Referer(), "]")
+	}))
+	defer server.Close()
+	for to, want := range map[string]string{"/b": "from []", "/%zz?canary": "status 302"} {
+		u, _ := url.Parse(server.URL + "/?canary&to=" + url.QueryEscape(to))
+		content, err := newClient(t.Context(), []string{"127.0.0.1"}).get(u, nil)
+		if got := fmt.Sprint(string(content), err); !strings.Contains(got, want) || strings.Contains(got, "canary") {
+			t.Errorf("%s: got %s, want %s", to, got, want)
 		}
 	}
 }
