@@ -33,6 +33,18 @@ var (
 // answer of its first host, which is the mirror of loaded images. So Diagnose repeats the one request that has failed,
 // at the other hosts that containerd has tried.
 func (f *Folder) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
+	// Replicas fail at the same moment, and must not use up a pull each.
+	shared := f.diagnoses.DoChan(fmt.Sprintf("%q", []string{image, login.Username, login.Password, message}),
+		func() (any, error) { return f.diagnose(context.WithoutCancel(ctx), image, login, message), nil })
+	select {
+	case result := <-shared:
+		return result.Val.(string)
+	case <-ctx.Done():
+		return message
+	}
+}
+
+func (f *Folder) diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
 	repository, tag, digest, err := parsers.ParseImageName(image)
 	if err != nil {
 		return message
@@ -43,7 +55,7 @@ func (f *Folder) Diagnose(ctx context.Context, image string, login authn.Basic, 
 	if settings.err != nil {
 		return message + "; " + settings.err.Error()
 	}
-	action, capability, counted := "resolve the image", "resolve", false
+	action, counted := "resolve the image", false
 	if failed := failedDownload.FindStringSubmatch(message); failed != nil {
 		kind := "blob"
 		if failed[1] == "/manifests/" {
@@ -53,16 +65,14 @@ func (f *Folder) Diagnose(ctx context.Context, image string, login authn.Basic, 
 		p.method, p.object, action = http.MethodGet, kind+"s/"+digest, "download "+kind+" "+digest
 		message = action + ": the request failed, and containerd does not report the cause"
 	}
-	if digest != "" {
-		capability = "pull"
-	}
 	if counted && f.wasReceived(digest) {
 		return message
 	}
 	var causes []string
+	var unchecked string
 	missing := p.method == http.MethodHead // stays true if containerd is right
 	for _, h := range append(settings.hosts, settings.server) {
-		if !h.can(capability) {
+		if !h.can("pull") || digest == "" && !h.can("resolve") {
 			continue
 		}
 		err := p.send(ctx, h)
@@ -75,12 +85,14 @@ func (f *Folder) Diagnose(ctx context.Context, image string, login authn.Basic, 
 		if cause, status := describe(err); cause != "" {
 			causes = append(causes, fmt.Sprintf("%.400s", query.ReplaceAllString(cause, "")))
 			missing = missing && status == http.StatusNotFound
+		} else if u, err := p.locate(h); err == nil {
+			unchecked += "; " + u.Host + " was not checked, because minato cannot log in there"
 		}
 	}
 	if missing || len(causes) == 0 {
-		return message
+		return message + unchecked
 	}
-	return action + ": " + strings.Join(causes, "; ")
+	return action + ": " + strings.Join(causes, "; ") + unchecked
 }
 
 // settingsOf returns the settings that containerd uses for a registry, such as docker.io.

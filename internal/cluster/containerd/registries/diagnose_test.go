@@ -102,3 +102,36 @@ func TestDiagnoseShowsNoToken(t *testing.T) {
 		}
 	}
 }
+
+func TestDiagnoseSendsTheHeadersOfTheSettingsOnlyToTheHostAndItsTokenServer(t *testing.T) {
+	storage := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if got := r.Header.Get("X-Key") + r.Referer(); got != "" {
+			t.Errorf("the target of a redirect gets %s", got)
+		}
+		w.WriteHeader(http.StatusGone)
+	})
+	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Header.Get("X-Key") != "k":
+			w.WriteHeader(http.StatusForbidden)
+		case r.URL.Path == "/token":
+			fmt.Fprint(w, `{"token": "t"}`)
+		case r.Header.Get("Authorization") == "Bearer t":
+			http.Redirect(w, r, "http://"+storage, http.StatusFound)
+		default:
+			realm := r.Host
+			if strings.Contains(r.URL.Path, "elsewhere") { // the library refuses another private address
+				realm = storage
+			}
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+realm+`/token"`)
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	})
+	f := folderOf(t, map[string]string{"a.test/hosts.toml": `server = "http://` + server + "\"\nheader.x-key = 'k'"})
+	for image, want := range map[string]string{"a.test/app": storage + " answers 410",
+		"a.test/elsewhere": server + " was not checked"} {
+		if got := f.Diagnose(t.Context(), image, authn.Basic{}, noBlob); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", image, got, want)
+		}
+	}
+}

@@ -19,6 +19,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"minato/internal/sys/atomicfile"
 )
 
@@ -99,6 +101,8 @@ type Folder struct {
 
 	mu       sync.Mutex
 	received map[string]time.Time // when Diagnose has received a manifest, by its digest
+
+	diagnoses singleflight.Group
 }
 
 // Refresh is Sync for callers that leave the report to others.

@@ -70,13 +70,11 @@ func (p probe) send(ctx context.Context, h host) error {
 	roots.AppendCertsFromPEM(h.authorities)
 	// containerd needs neither TLS nor a valid certificate from a registry on this machine.
 	local := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
-	client := &http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
+	direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
 		TLSHandshakeTimeout: probeTimeout, TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: h.certificates,
-			InsecureSkipVerify: local || h.SkipVerify != nil && *h.SkipVerify}}}
+			InsecureSkipVerify: local || h.SkipVerify != nil && *h.SkipVerify}}
+	client := &http.Client{Transport: withHeader{direct, h}}
 	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(accepted)}}}
-	for key, list := range h.Header {
-		request.Header[http.CanonicalHeaderKey(key)] = list
-	}
 	response, err := client.Do(request.Clone(ctx))
 	if local && (errors.Is(err, http.ErrSchemeMismatch) || err != nil && u.Port() == "") {
 		u.Scheme = "http"
@@ -119,6 +117,27 @@ func (p probe) authorize(ctx context.Context, inner http.RoundTripper,
 		token.Token = cmp.Or(token.AccessToken, token.Token)
 	}
 	return transport.FromToken(server, &p.login, inner, challenge, token)
+}
+
+// withHeader adds the headers of a host's settings, also for its token server, as containerd does.
+type withHeader struct {
+	next http.RoundTripper
+	host host
+}
+
+func (w withHeader) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Header.Del("Referer") // it may be a signed URL
+	first := r
+	for first.Response != nil {
+		first = first.Response.Request
+	}
+	for key, list := range w.host.Header {
+		if first.URL.Host == r.URL.Host && r.Header.Get(key) == "" { // a redirect to another host gets none
+			r.Header[http.CanonicalHeaderKey(key)] = list
+		}
+	}
+	return w.next.RoundTrip(r)
 }
 
 // replay answers a request with a response that has already arrived.
