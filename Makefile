@@ -5,6 +5,7 @@ SHELL := /bin/bash
 export GOFLAGS := -buildvcs=false -gcflags=all=-dwarf=false
 export CGO_ENABLED := 0
 export PATH := $(CURDIR)/.cache/go/bin:$(PATH)
+unexport GOROOT
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo 0.1.0-dev)
 LDFLAGS := -s -w -X minato/internal/sys/version.Release=$(VERSION)
 BIN := bin/minato
@@ -58,7 +59,8 @@ uninstall: ## remove what `make install` has installed; clusters and their state
 
 build: $(BIN) ## build bin/minato
 
-$(CNI) $(CRDS) agent client image: | toolchain
+$(CNI) $(CRDS) agent client image manifests images test-netns test-helm: | toolchain
+oracle oracle-dns oracle-http2 fuzz stress stress-ingress bench bench-compare: | toolchain
 toolchain:
 	@scripts/setup-go
 
