@@ -197,6 +197,9 @@ func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 func restoreBalancer(spec, initial *corev1.ServiceSpec) {
 	spec.LoadBalancerClass = initial.LoadBalancerClass
 	spec.AllocateLoadBalancerNodePorts = initial.AllocateLoadBalancerNodePorts
+	if spec.IPFamilyPolicy == nil { // after the type ExternalName
+		spec.IPFamilyPolicy = initial.IPFamilyPolicy
+	}
 	if !*spec.AllocateLoadBalancerNodePorts {
 		spec.Ports = nil // with the NodePorts of the type NodePort
 	}

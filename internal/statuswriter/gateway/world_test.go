@@ -297,6 +297,9 @@ func (w *world) front(gateway string) func() string {
 		svc, exists := get[corev1.Service](w, "Service/"+frontName(gateway))
 		text := fmt.Sprintf("exists=%t %s/%s selector=%d labels=%v annotations=%v", exists, svc.Spec.Type,
 			svc.Spec.ExternalTrafficPolicy, len(svc.Spec.Selector), svc.Labels, svc.Annotations)
+		if families := svc.Spec.IPFamilyPolicy; families != nil {
+			text += " " + string(*families)
+		}
 		if class := svc.Spec.LoadBalancerClass; class != nil {
 			text += " class=" + *class
 		}

@@ -153,9 +153,9 @@ func streams(w *world) {
 }
 
 func foreignEdits(w *world) {
-	for _, kind := range []string{"ClusterIP", "NodePort"} {
+	for _, kind := range []string{"ClusterIP", "NodePort", "ExternalName, externalName: a.test"} {
 		w.patch("Service/"+frontName("shop"), "{spec: {type: "+kind+"}}")
-		w.expect(w.front("shop"), "LoadBalancer/Local", "!nodePort=true")
+		w.expect(w.front("shop"), "LoadBalancer/Local", "!nodePort=true", "PreferDualStack")
 	}
 	front := "Service/" + frontName("second")
 	w.patch(front, "{metadata: {labels: {mine: x, gateway.networking.k8s.io/gateway-name: null}}, "+
