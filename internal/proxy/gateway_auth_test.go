@@ -84,7 +84,7 @@ func TestTheFilterExternalAuth(t *testing.T) {
 	}
 }
 
-// nginx 1.31 gives the backend of the Ingress the same. It also joins the lines of Set-Cookie, which breaks them.
+// nginx 1.31 gives the backend what a class that was taken over does. It also joins the lines of Set-Cookie.
 func TestOnlyAnIngressJoinsTheRepeatedHeadersOfAuthentication(t *testing.T) {
 	auth := backend(t, func(w http.ResponseWriter, _ *http.Request) {
 		maps.Copy(w.Header(), http.Header{"X-Group": {"a", "b"}, "Cookie": {"a=1", "b=2"}, "X-Empty": {""},
@@ -96,14 +96,17 @@ func TestOnlyAnIngressJoinsTheRepeatedHeadersOfAuthentication(t *testing.T) {
 	forged := []string{"X-Group: forged", "Cookie: c=3", "X-Empty: forged"}
 	w := start(t, nil)
 	w.edit(func(e *model.Edit) { e.SetService(newService("auth", auth)) })
-	w.change(w.serve("x", app), func(i *model.Ingress) {
+	i := w.change(w.serve("x", app), func(i *model.Ingress) {
 		i.Policy = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/",
 			"auth-response-headers": "X-Group,Cookie,X-Empty,x-group"})
 		i.Policy.RequestHeaders = []model.Header{{Name: "X-Variable", Value: model.Text{{Variable: "upstream_http_x_group"}}}}
 	})
 	res, body := w.send(http.MethodGet, "http://x/", forged...)
 	begins(t, "an Ingress", fmt.Sprintf("%s %q", body, res.Header["Set-Cookie"]),
-		`["a, b"] ["a=1, b=2"] [] ["a, b"] ["s=1; Path=/" "t=2"]`)
+		`["a, b"] ["a=1; b=2"] [] ["a, b"] ["s=1; Path=/" "t=2"]`)
+	w.change(i, func(i *model.Ingress) { i.Controller = new(model.Controller) })
+	_, body = w.send(http.MethodGet, "http://x/", forged...)
+	begins(t, "a class that was taken over", body, `["a, b"] ["a=1, b=2"] [] ["a, b"]`)
 	w.stop()
 
 	s := startRoutes(t, "{filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, http: {}, "+

@@ -153,6 +153,9 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 	if e.Filter == nil { // ingress-nginx joins repeated lines, and many backends read only one
 		for i, name := range names {
 			f := message.Field{Name: name, Value: x.authHeader.Join(name)}
+			if f.Is("Cookie") && x.class == nil { // the commas of ingress-nginx make one cookie of them
+				f.Value = x.authHeader.JoinBy(name, "; ")
+			}
 			if f.Value != "" && !f.Is("Host") && !slices.ContainsFunc(names[:i], f.Is) {
 				x.out.Header = append(x.out.Header, f)
 			}
