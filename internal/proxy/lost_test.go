@@ -47,16 +47,26 @@ func (l *lossy) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// drop demands a TTL that no packet has.
+func (l *lossy) accepted() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.sockets) - 1
+}
+
 func (l *lossy) drop(on bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range l.sockets {
-		raw, _ := s.SyscallConn()
-		raw.Control(func(fd uintptr) {
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, map[bool]int{true: 255}[on])
-		})
+		dropAt(s, on)
 	}
+}
+
+// dropAt demands a TTL that no packet has.
+func dropAt(s syscall.Conn, on bool) {
+	raw, _ := s.SyscallConn()
+	raw.Control(func(fd uintptr) {
+		unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, map[bool]int{true: 255}[on])
+	})
 }
 
 // startPatient starts a proxy whose backends may be silent for an hour. Keepalive has its usual share of ackTimeout.
@@ -156,11 +166,13 @@ func naming(t *testing.T, l net.Listener, name string) string {
 }
 
 // askBriefly sends a request with a short deadline.
-func askBriefly(c http.Client, url string) {
+func askBriefly(c http.Client, url string) (answered bool) {
 	c.Timeout = 200 * time.Millisecond
-	if res, err := c.Get(url); err == nil {
+	res, err := c.Get(url)
+	if err == nil {
 		res.Body.Close()
 	}
+	return err == nil
 }
 
 func TestABackendWhosePacketsAreDroppedIsAvoidedUntilItReturns(t *testing.T) {
@@ -195,6 +207,22 @@ func TestABackendWhosePacketsAreDroppedIsAvoidedUntilItReturns(t *testing.T) {
 			eventually(t, "its return", func() bool { return ask() == "200 lossy" })
 		})
 	}
+}
+
+// A firewall that has lost its state drops only the connections that exist.
+func TestAStalledConnectionGetsNoNewRequests(t *testing.T) {
+	l, w := listenLossy(t), start(t, func(c *Config) { c.Timeouts.Backend, c.Timeouts.Ack = time.Hour, time.Hour })
+	w.serveGRPC(naming(t, l, "a"))
+	client := w.client(true, nil)
+	begins(t, "before", do(t, client, http.MethodGet, "https://x/", nil), "200 a")
+	l.drop(true)
+	dropAt(l.Listener.(syscall.Conn), false)
+	for range 25 { // the last begins after five seconds at least
+		if askBriefly(*client, "https://x/") {
+			break
+		}
+	}
+	begins(t, "afterwards", do(t, client, http.MethodGet, "https://x/", nil), "200 a")
 }
 
 func TestShortDeadlinesDoNotEjectAHealthyBackend(t *testing.T) {

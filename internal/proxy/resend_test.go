@@ -16,6 +16,7 @@ import (
 	"time"
 
 	h2 "golang.org/x/net/http2"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
@@ -65,6 +66,32 @@ func callAcrossRenewals(t *testing.T, calls int64) {
 		if n := arrived[id].Load(); n != 1 {
 			t.Fatalf("call %d has arrived %d times", id, n)
 		}
+	}
+}
+
+// All calls are open at the same time, so each needs a connection of its own.
+func TestABurstReachesABackendWithOneStreamForEachConnection(t *testing.T) {
+	const calls = 100
+	var arrived atomic.Int32
+	all := make(chan struct{})
+	w, l := start(t, nil), listenLossy(t)
+	w.serveGRPC(startGRPC(t, l, func(_ any, stream grpc.ServerStream) error {
+		if arrived.Add(1) == calls {
+			close(all)
+		}
+		select {
+		case <-all:
+		case <-stream.Context().Done():
+		}
+		return answerGRPC(nil, stream)
+	}, grpc.MaxConcurrentStreams(1)))
+	conn := w.dialGRPC()
+	callers, ctx := errgroup.WithContext(t.Context())
+	for range calls {
+		callers.Go(func() error { return conn.Invoke(ctx, "/test/echo", new([]byte), new([]byte)) })
+	}
+	if err := callers.Wait(); err != nil || l.accepted() != calls {
+		t.Errorf("%d connections, %v", l.accepted(), err)
 	}
 }
 
@@ -130,10 +157,10 @@ func TestOnlyWhatABackendDeclaresUnprocessedIsSentAgain(t *testing.T) {
 		times, requests int32
 		sizes           []int
 	}{
-		{"REFUSED_STREAM", refused, 2, 3, []int{0, 5, 256 << 10}},
-		{"GOAWAY", goingAway, 2, 3, []int{0, 5, 256 << 10}},
-		{"until the second backend", refused, 11, 12, []int{5}},
-		{"for ever", refused, 1000, 22, []int{5}},
+		{"REFUSED_STREAM", refused, 3, 4, []int{0, 5, 256 << 10}},
+		{"GOAWAY", goingAway, 3, 4, []int{0, 5, 256 << 10}},
+		{"until the second backend", refused, 4, 5, []int{0, 5}},
+		{"for ever", refused, 1000, 8, []int{0, 5}},
 		{"more than is kept", refused, 1, 1, []int{300 << 10}},
 		{"PROTOCOL_ERROR", resetting(h2.ErrCodeProtocol), 1, 1, []int{0, 5}},
 		{"CANCEL", resetting(h2.ErrCodeCancel), 1, 1, []int{0, 5}},

@@ -14,8 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/http2"
-
 	"minato/internal/model"
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
@@ -24,7 +22,8 @@ import (
 // Client is a message.Transport for one backend.
 type Client struct {
 	http   *http.Transport
-	server string // the beginning of a URL
+	pool   *connPool // for HTTP/2, which takes only its settings from http; otherwise nil
+	server string    // the beginning of a URL
 }
 
 // NewClient returns a Client that keeps a connection for the time idle after a response. The backend has the time
@@ -42,13 +41,10 @@ func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle
 		DisableCompression: true, MaxIdleConnsPerHost: message.MaxIdleConns, IdleConnTimeout: idle,
 		MaxResponseHeaderBytes: message.MaxResponseHead, WriteBufferSize: 8 << 10, ReadBufferSize: 8 << 10,
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: message.BackendWindow}}}
-	c.http.Protocols.SetHTTP1(!protocol.HTTP2())
-	c.http.Protocols.SetHTTP2(protocol == model.GRPCS)
-	c.http.Protocols.SetUnencryptedHTTP2(protocol == model.GRPC)
 	if protocol.HTTP2() {
-		//lint:ignore SA1019 the copy in Go 1.26 also repeats a request after PROTOCOL_ERROR, when it may have had an effect
-		_ = http2.ConfigureTransport(c.http) // it fails only the second time
+		c.pool = newConnPool(c.http, dial)
 	} else {
+		c.http.Protocols.SetHTTP1(true)
 		c.http.ResponseHeaderTimeout = silence
 	}
 	if c.server = "http://backend"; protocol.TLS() {
@@ -58,32 +54,34 @@ func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle
 }
 
 // CloseIdle is for message.Transport.
-func (c *Client) CloseIdle() { c.http.CloseIdleConnections() }
+func (c *Client) CloseIdle() {
+	if c.pool != nil {
+		c.pool.closeIdle()
+	} else {
+		c.http.CloseIdleConnections()
+	}
+}
 
 // RoundTrip is for message.Transport.
 func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
 	switch {
-	case c.speaksHTTP2():
+	case c.pool != nil:
 		return c.sendUntilProcessed(ctx, req, res)
 	case req.Body.Whole():
-		return c.send(ctx, req, nil, res)
+		return c.send(ctx, c.http, req, nil, res)
 	}
-	return c.send(ctx, req, req.Body.Stream, res)
+	return c.send(ctx, c.http, req, req.Body.Stream, res)
 }
 
-func (c *Client) speaksHTTP2() bool { return !c.http.Protocols.HTTP1() }
-
 // send makes one attempt. arriving is nil if the proxy has the whole body.
-func (c *Client) send(ctx context.Context, req *message.Request, arriving io.ReadCloser, res *message.Response) error {
+func (c *Client) send(ctx context.Context, by http.RoundTripper, req *message.Request, arriving io.ReadCloser,
+	res *message.Response) error {
 	call := &call{informer: req.Informer, body: arriving}
 	out, err := call.convert(ctx, c.server, req)
 	if err != nil {
 		return err
 	}
-	if c.speaksHTTP2() {
-		out.GetBody = reportUnprocessed
-	}
-	in, err := c.http.RoundTrip(out)
+	in, err := by.RoundTrip(out)
 	conn := call.answered()
 	if err != nil {
 		return err

@@ -19,16 +19,24 @@ func (l *liveness) lost(b *Backend, now time.Duration) bool {
 	if now < l.due {
 		return false
 	}
-	tcp := new(unix.TCPInfo)
-	_ = b.raw.Control(func(fd uintptr) { // an error shows in the next read
-		if state, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-			tcp = state
-		}
-	})
+	tcp := b.tcpState()
 	left := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
 	// The probes of a closed window are up to two minutes apart, so one that is lost proves nothing.
 	unanswered := tcp.Probes > 1 || tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv
 	before := l.suspect
 	l.suspect, l.due = left <= 0 && unanswered, now+max(left, b.AckTimeout/30)
 	return before && l.suspect
+}
+
+// Stalled reports whether a segment and its first retransmission have got no ACK.
+func (b *Backend) Stalled() bool { return b.tcpState().Retransmits > 1 }
+
+func (b *Backend) tcpState() *unix.TCPInfo {
+	tcp := new(unix.TCPInfo)
+	_ = b.raw.Control(func(fd uintptr) { // an error shows in the next read
+		if state, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			tcp = state
+		}
+	})
+	return tcp
 }
