@@ -108,6 +108,11 @@ func TestDiagnoseSendsTheHeadersOfTheSettingsOnlyToTheHostAndItsTokenServer(t *t
 		if got := r.Header.Get("X-Key") + r.Referer(); got != "" {
 			t.Errorf("the target of a redirect gets %s", got)
 		}
+		if r.URL.Path != "/token" {
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token"`)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
 		w.WriteHeader(http.StatusGone)
 	})
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -117,6 +122,8 @@ func TestDiagnoseSendsTheHeadersOfTheSettingsOnlyToTheHostAndItsTokenServer(t *t
 		case r.URL.Path == "/token":
 			fmt.Fprint(w, `{"token": "t"}`)
 		case r.Header.Get("Authorization") == "Bearer t":
+			http.Redirect(w, r, "http://"+storage+"/token", http.StatusFound)
+		case strings.Contains(r.URL.Path, "moved"):
 			http.Redirect(w, r, "http://"+storage, http.StatusFound)
 		default:
 			realm := r.Host
@@ -129,7 +136,7 @@ func TestDiagnoseSendsTheHeadersOfTheSettingsOnlyToTheHostAndItsTokenServer(t *t
 	})
 	f := folderOf(t, map[string]string{"a.test/hosts.toml": `server = "http://` + server + "\"\nheader.x-key = 'k'"})
 	for image, want := range map[string]string{"a.test/app": storage + " answers 410",
-		"a.test/elsewhere": server + " was not checked"} {
+		"a.test/moved": storage + " answers 410", "a.test/elsewhere": server + " was not checked"} {
 		if got := f.Diagnose(t.Context(), image, authn.Basic{}, noBlob); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s, want %s", image, got, want)
 		}

@@ -81,8 +81,8 @@ func (p probe) send(ctx context.Context, h host) error {
 		response, err = client.Do(request.Clone(ctx))
 	}
 	if err == nil && response.StatusCode == http.StatusUnauthorized {
-		if response.Request.URL.Host != u.Host { // the password is not for the target of a redirect
-			p.login = authn.Basic{}
+		if !sameOrigin(response.Request.URL, u) { // no credentials are for the target of a redirect
+			p.login, client.Transport = authn.Basic{}, withHeader{next: direct}
 		}
 		if client.Transport, err = p.authorize(ctx, client.Transport, response); err != nil {
 			return err
@@ -133,12 +133,14 @@ func (w withHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 		first = first.Response.Request
 	}
 	for key, list := range w.host.Header {
-		if first.URL.Host == r.URL.Host && r.Header.Get(key) == "" { // a redirect to another host gets none
+		if sameOrigin(first.URL, r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets none
 			r.Header[http.CanonicalHeaderKey(key)] = list
 		}
 	}
 	return w.next.RoundTrip(r)
 }
+
+func sameOrigin(a, b *url.URL) bool { return a.Scheme == b.Scheme && a.Host == b.Host }
 
 // replay answers a request with a response that has already arrived.
 type replay struct{ response *http.Response }
