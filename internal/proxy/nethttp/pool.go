@@ -5,6 +5,7 @@ package nethttp
 import (
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"sync"
@@ -22,6 +23,7 @@ type connPool struct {
 	transport *http2.Transport
 	dial      message.Dial
 	limit     atomic.Uint32 // of streams, as the backend has last announced it
+	detached  atomic.Bool   // a dial is running that may outlive its request
 
 	mu    sync.Mutex // also guards the fields of each connection
 	conns []*pooledConn
@@ -33,6 +35,7 @@ type pooledConn struct {
 	requests uint32
 	answered bool // so it knows its limit
 	private  bool // until the next response, it takes no further request, and ends with its last one
+	dead     bool // it has left the pool, and ends with its last request
 }
 
 func newConnPool(settings *http.Transport, dial message.Dial) *connPool {
@@ -95,7 +98,7 @@ func (p *connPool) acquire(ctx context.Context, private bool) (*pooledConn, erro
 	if c := p.share(private); c != nil {
 		return c, nil
 	}
-	top, socket, err := p.dial(ctx)
+	top, socket, err := p.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -103,12 +106,47 @@ func (p *connPool) acquire(ctx context.Context, private bool) (*pooledConn, erro
 		top.Close()
 		return c, nil
 	}
-	c := &pooledConn{socket: socket, requests: 1, private: private}
+	return p.add(top, &pooledConn{socket: socket, requests: 1, private: private})
+}
+
+// connect lets one dial at a time outlive its request. Otherwise, deadlines shorter than the handshake would never get
+// a connection.
+func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.Backend, error) {
+	if p.detached.Swap(true) {
+		return p.dial(ctx)
+	}
+	var top net.Conn
+	var socket *wire.Backend
+	result, gone, lasting := make(chan error), ctx.Done(), context.WithoutCancel(ctx)
+	go func() {
+		defer p.detached.Store(false)
+		var err error
+		top, socket, err = p.dial(lasting)
+		select {
+		case result <- err:
+		case <-gone:
+			if err == nil {
+				_, _ = p.add(top, &pooledConn{socket: socket}) // after an error, the next request dials again
+			}
+		}
+	}()
+	select {
+	case err := <-result:
+		return top, socket, err
+	case <-gone:
+		return nil, nil, message.DialError{Err: ctx.Err()}
+	}
+}
+
+func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
+	c.socket.ReadsOn = true // a GOAWAY may be waiting
 	if c.ClientConn, err = p.transport.NewClientConn(top); err != nil {
 		top.Close()
 		return nil, message.DialError{Err: err}
 	}
-	c.ReserveNewRequest() // a failure shows in RoundTrip
+	if c.requests > 0 {
+		c.ReserveNewRequest() // a failure shows in RoundTrip
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.conns = append(p.conns, c)
@@ -144,19 +182,36 @@ func (p *connPool) confirm(c *pooledConn) {
 func (p *connPool) release(c *pooledConn, stalled bool) {
 	p.mu.Lock()
 	c.requests--
-	c.private = c.private || stalled
+	c.private = c.private || stalled || c.requests == 0 && (c.dead || p.isSpare(c))
 	ends := c.private && c.requests == 0
 	p.mu.Unlock()
 	if ends {
 		c.Close()
 	}
+	if stalled { // or each of them costs a request
+		p.closeIdle()
+	}
+}
+
+// isSpare reports whether the other idle connections have as much room as is kept for HTTP/1.1. The mutex is held.
+func (p *connPool) isSpare(c *pooledConn) bool {
+	var room int64
+	for _, other := range p.conns {
+		if other != c && other.requests == 0 && !other.private {
+			room += int64(p.limit.Load())
+		}
+	}
+	return room >= message.MaxIdleConns
 }
 
 // MarkDead is for http2.ClientConnPool.
 func (p *connPool) MarkDead(dead *http2.ClientConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.conns = slices.DeleteFunc(p.conns, func(c *pooledConn) bool { return c.ClientConn == dead })
+	if i := slices.IndexFunc(p.conns, func(c *pooledConn) bool { return c.ClientConn == dead }); i >= 0 {
+		p.conns[i].dead = true
+		p.conns = slices.Delete(p.conns, i, i+1)
+	}
 }
 
 func (p *connPool) closeIdle() {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,8 @@ type Backend struct {
 	Silence time.Duration // may be changed before the first Read
 	// AckTimeout is how long the other machine may acknowledge nothing. It may be changed before the first Read.
 	AckTimeout time.Duration
+	// ReadsOn hides from Write that the backend has closed the connection, so that its last bytes are still read.
+	ReadsOn bool
 
 	epoch   time.Time
 	active  atomic.Int64 // when the last write or pause has ended, since epoch
@@ -96,6 +99,9 @@ func (b *Backend) acknowledge() {
 func (b *Backend) Write(p []byte) (int, error) {
 	n, err := b.Conn.Write(p)
 	b.active.Store(int64(time.Since(b.epoch)))
+	if b.ReadsOn && (errors.Is(err, unix.EPIPE) || errors.Is(err, unix.ECONNRESET)) {
+		return len(p), nil
+	}
 	return n, err
 }
 

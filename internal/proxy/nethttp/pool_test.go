@@ -1,0 +1,129 @@
+package nethttp
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"minato/internal/model"
+	"minato/internal/proxy/message"
+	"minato/internal/proxy/wire"
+)
+
+// pooled returns a Client for a backend of HTTP/2. Each new connection passes through wrap.
+func pooled(t *testing.T, serve http.HandlerFunc, wrap func(*wire.Backend) *wire.Backend) *Client {
+	s := httptest.NewUnstartedServer(serve)
+	s.Config.Protocols, s.Config.HTTP2 = new(http.Protocols), &http.HTTP2Config{MaxConcurrentStreams: 200}
+	s.Config.Protocols.SetUnencryptedHTTP2(true)
+	s.Start()
+	t.Cleanup(s.Close)
+	c := NewClient(func(ctx context.Context) (net.Conn, *wire.Backend, error) {
+		socket := wrap(dialBackend(t, s.Listener))
+		return socket, socket, ctx.Err()
+	}, model.GRPC, time.Hour, time.Hour)
+	t.Cleanup(c.CloseIdle)
+	return c
+}
+
+func dialBackend(t *testing.T, l net.Listener) *wire.Backend {
+	conn, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Error(err)
+	}
+	socket, _ := wire.NewBackend(conn, time.Hour, time.Hour)
+	return socket
+}
+
+func post(ctx context.Context, c *Client) (res message.Response, err error) {
+	err = c.RoundTrip(ctx, &message.Request{Method: http.MethodPost, Host: "a", Path: "/"}, &res)
+	return res, err
+}
+
+// awaitPool waits until a condition holds under the pool's mutex.
+func awaitPool(t *testing.T, p *connPool, holds func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		p.mu.Lock()
+		ok := holds()
+		p.mu.Unlock()
+		if ok {
+			return
+		}
+	}
+	t.Fatal("the pool never gets there")
+}
+
+func TestAColdBurstLeavesFewConnections(t *testing.T) {
+	responses := make([]message.Response, 20)
+	var arrived, callers sync.WaitGroup
+	arrived.Add(len(responses))
+	c := pooled(t, func(http.ResponseWriter, *http.Request) { arrived.Done(); arrived.Wait() },
+		func(b *wire.Backend) *wire.Backend { return b })
+	for i := range responses {
+		callers.Go(func() { responses[i], _ = post(t.Context(), c) })
+	}
+	callers.Wait()
+	awaitPool(t, c.pool, func() bool { return c.pool.limit.Load() == 200 && len(c.pool.conns) == len(responses) })
+	for i := range responses {
+		responses[i].Body.Close()
+	}
+	awaitPool(t, c.pool, func() bool { return len(c.pool.conns) == 2 })
+}
+
+func TestADialThatOutlivesItsRequestServesTheNext(t *testing.T) {
+	var dials atomic.Int32
+	brief, cancel := context.WithCancel(t.Context())
+	returned := make(chan struct{})
+	c := pooled(t, http.NotFound, func(b *wire.Backend) *wire.Backend {
+		dials.Add(1)
+		cancel()
+		<-returned
+		return b
+	})
+	post(brief, c)
+	close(returned)
+	awaitPool(t, c.pool, func() bool { return len(c.pool.conns) == 1 })
+	res, err := post(t.Context(), c)
+	res.Body.Close()
+	if err != nil || dials.Load() != 1 {
+		t.Errorf("%d dials, %v", dials.Load(), err)
+	}
+}
+
+func TestAGoAwayCountsAlsoIfWritesFail(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	closing := dialBackend(t, l)
+	peer, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer peer.Close()
+	closing.CloseWrite() // writes get EPIPE, as after a reset
+	var dials atomic.Int32
+	c := pooled(t, http.NotFound, func(b *wire.Backend) *wire.Backend {
+		if dials.Add(1) > 1 {
+			return b
+		}
+		b.Close()
+		return closing
+	})
+	frames := http2.NewFramer(peer, nil)
+	frames.WriteSettings()
+	frames.WriteGoAway(0, http2.ErrCodeNo, nil)
+	res, err := post(t.Context(), c)
+	res.Body.Close()
+	if err != nil || dials.Load() != 2 {
+		t.Errorf("%d dials, %v", dials.Load(), err)
+	}
+}
