@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -173,6 +174,36 @@ func TestFlowsMoveWhenTheirEndpointIsGone(t *testing.T) {
 	answered(first) // both serve: no flow moves
 	w.apply(w.service("web", 1, everywhere, second...))
 	answered(second)
+}
+
+// A busy resolver often picks a port whose flow has had an answer before.
+func TestADNSFlowThatWasJustUsedMovesASecondLater(t *testing.T) {
+	w := newWorld(t)
+	w.serve(2, 3)
+	dns := func(s *model.Service) {
+		s.Frontends = append(s.Frontends,
+			model.Frontend{Addr: netip.MustParseAddrPort("10.96.0.1:53"), Protocol: model.UDP, PortName: "udp"})
+	}
+	w.apply(w.service("web", 1, dns, "10.244.1.2"))
+	var running sync.WaitGroup
+	running.Go(func() { w.dp.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	idle, busy := w.client(t, w.pod(9), "10.96.0.1:53"), w.client(t, w.pod(9), "10.96.0.1:53")
+	idle.expect("10.244.1.2")
+	time.Sleep(2 * time.Second)
+	began := time.Now()
+	busy.expect("10.244.1.2")
+	w.apply(w.service("web", 1, dns, "10.244.1.3"))
+	if got, err := busy.ask(netnstest.Wait); got != "10.244.1.2" && time.Since(began) < 900*time.Millisecond {
+		t.Errorf("the flow is gone within its second: %q, %v", got, err)
+	}
+	idle.expect("10.244.1.3")
+	for got := ""; got != "10.244.1.3"; got, _ = busy.ask(time.Second) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("a client that goes on asking never moves")
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
 }
 
 // A client of UDP that goes on sending must not reach the pod any more by an address that was taken away from the

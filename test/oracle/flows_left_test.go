@@ -27,6 +27,10 @@ func (c *conntrack) Flows(f nfnl.Family, protocol uint8, yield func(nfnl.Flow)) 
 	return nil
 }
 
+func (c *conntrack) FlowOfReply(protocol uint8, from, to netip.AddrPort) (nfnl.Flow, error) {
+	return nfnltest.FlowOfReply(c.flows, protocol, from, to)
+}
+
 func (c *conntrack) DeleteFlow(f nfnl.Flow) error {
 	c.deleted = append(c.deleted, f)
 	return nil

@@ -53,7 +53,9 @@ func TestLinux61(t *testing.T) {
 		{Package: "minato/internal/proxy/wire", Tests: []string{"TestALargeResponseIsAcknowledgedWithoutDelay"}},
 		{Package: "minato/internal/proxy", Tests: []string{"TestHTTP3PassesTheSameFilters",
 			"TestHTTP3ReachesOnlyTheRoutesOfItsGateway", "TestSourceRangesHoldForHTTP3AndForAClientThatMoves",
-			"TestAStoppingProxyFinishesItsRequestsOverHTTP3", "TestATakenUDPPortIsReportedAndNotOffered"}},
+			"TestAStoppingProxyFinishesItsRequestsOverHTTP3", "TestATakenUDPPortIsReportedAndNotOffered",
+			"TestAStreamEndsOnlyIfItsBackendAcknowledgesNothing", "TestABackendWithAClosedWindowKeepsItsTimeouts",
+			"TestAStalledConnectionGetsNoNewRequests"}},
 		{Package: "minato/internal/loadbalancer/announce/relay"}}, withoutServices...)
 	bootWithSuites(t, guest.Linux61, suites).Test(t, suites...)
 }

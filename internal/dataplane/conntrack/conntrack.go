@@ -11,8 +11,8 @@
 //
 // A stale flow that has not been answered yet is deleted a second later. Its endpoint may be about to answer, for
 // example a pod of CoreDNS that is no longer an endpoint of the DNS Service. Without the flow, the client would not
-// recognize the answer. This still happens to a client that asks again from a port that had an answer before: the
-// kernel does not say whether it waits for another one.
+// recognize the answer. The kernel does not say whether a client waits for a second answer at the same port. So a flow
+// of DNS gets this second too if it was just used.
 //
 // For TCP there are two exceptions. When a node dies, its endpoints disappear without terminating. A client that waits
 // for an answer from such an endpoint sends its SYN again, and the flow still leads to the dead endpoint. For two
@@ -46,6 +46,7 @@ import (
 // Table is the conntrack table of a network namespace. *nfnl.Conn is the real one.
 type Table interface {
 	Flows(f nfnl.Family, protocol uint8, yield func(nfnl.Flow)) error
+	FlowOfReply(protocol uint8, from, to netip.AddrPort) (nfnl.Flow, error)
 	DeleteFlow(nfnl.Flow) error
 }
 
@@ -259,15 +260,20 @@ func (c *Cleaner) delete(admitted map[destination]admission, has func(nftables.K
 		return true
 	}
 	start := time.Now()
+	var dns []nfnl.Flow
 	n, err := deleteFlows(c, c.table, admitted, has, func(a admission, f nfnl.Flow) bool {
-		stale := !a.keeps(f)
-		if stale && f.State == nfnl.Unreplied && f.ReplySrc != f.Dst { // translated to an endpoint
-			c.waiting = append(c.waiting, f)
-			c.late.Notify()
-			return false
+		switch translated := f.ReplySrc != f.Dst; {
+		case a.keeps(f):
+		case translated && f.State == nfnl.Unreplied:
+			c.postpone(f)
+		case translated && isDNS(f) && !a.ended && !a.endpoints[f.ReplySrc]:
+			dns = append(dns, f)
+		default:
+			return true
 		}
-		return stale
+		return false
 	})
+	n, err = n+len(dns), errors.Join(err, c.deleteDNS(dns))
 	c.took.Observe(time.Since(start).Seconds())
 	if err != nil {
 		c.log.Warn("stale flows may be left until the next change", "error", err)

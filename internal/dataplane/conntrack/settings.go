@@ -6,6 +6,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -45,4 +46,12 @@ func (c *Cleaner) setting(name string) string {
 		return err
 	})
 	return strings.TrimSpace(string(text))
+}
+
+// timeout reads a timeout of the namespace, such as "udp_timeout". It returns fallback if that cannot be read.
+func (c *Cleaner) timeout(name string, fallback time.Duration) time.Duration {
+	if seconds, err := strconv.Atoi(c.setting("nf_conntrack_" + name)); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	return fallback
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
-	"strconv"
 	"time"
 
 	"minato/internal/model"
@@ -26,9 +25,7 @@ func over(f nfnl.Flow, timeout time.Duration) bool {
 func (c *Cleaner) busyTimeout() time.Duration {
 	least := 5 * time.Minute // the kernel's default
 	for _, state := range []string{"unacknowledged", "max_retrans", "established"} {
-		if seconds, err := strconv.Atoi(c.setting("nf_conntrack_tcp_timeout_" + state)); err == nil {
-			least = min(least, time.Duration(seconds)*time.Second)
-		}
+		least = min(least, c.timeout("tcp_timeout_"+state, least))
 	}
 	return least
 }

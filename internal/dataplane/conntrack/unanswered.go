@@ -100,6 +100,12 @@ func (c *Cleaner) takeUnanswered() unanswered {
 // answerTime is how long endpoints that are gone have to answer datagrams that they have received.
 const answerTime = time.Second
 
+// postpone deletes a flow after answerTime. The mutex is held.
+func (c *Cleaner) postpone(f nfnl.Flow) {
+	c.waiting = append(c.waiting, f)
+	c.late.Notify()
+}
+
 func (c *Cleaner) deleteWaiting(ctx context.Context, t Table) {
 	for {
 		select {

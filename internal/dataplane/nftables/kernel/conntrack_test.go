@@ -44,6 +44,10 @@ func (f *flows) Flows(Family nfnl.Family, protocol uint8, yield func(nfnl.Flow))
 	return nil
 }
 
+func (f *flows) FlowOfReply(protocol uint8, from, to netip.AddrPort) (nfnl.Flow, error) {
+	return nfnltest.FlowOfReply(f.left(), protocol, from, to)
+}
+
 func (f *flows) DeleteFlow(x nfnl.Flow) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

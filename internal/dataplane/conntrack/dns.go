@@ -1,0 +1,33 @@
+//go:build linux
+
+package conntrack
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/sys/nfnl"
+)
+
+func isDNS(f nfnl.Flow) bool { return f.Protocol == uint8(model.UDP) && f.Dst.Port() == 53 }
+
+// deleteDNS deletes answered flows of DNS, but postpones those that were just used: a busy resolver uses its ports
+// again, and a lost answer costs it five seconds. Each flow is read again, because the list ages while thousands are
+// deleted. The mutex is held.
+func (c *Cleaner) deleteDNS(flows []nfnl.Flow) (err error) {
+	if len(flows) == 0 {
+		return nil
+	}
+	timeouts := []time.Duration{c.timeout("udp_timeout", 30*time.Second), c.timeout("udp_timeout_stream", 2*time.Minute)}
+	for _, f := range flows {
+		now, _ := c.table.FlowOfReply(f.Protocol, f.ReplySrc, f.ReplyDst) // after an error, it has no time left
+		if slices.ContainsFunc(timeouts, func(t time.Duration) bool { return t-answerTime <= now.Left && now.Left <= t }) {
+			c.postpone(f)
+		} else {
+			err = errors.Join(err, c.deleteAll(c.table, []nfnl.Flow{f}))
+		}
+	}
+	return err
+}
