@@ -153,8 +153,18 @@ func (t *tally) take(of id) string {
 
 func (t *tally) fail(of id, note, output string) {
 	t.blamed[of.pkg] = true
-	t.failures = append(t.failures, of.String()+note)
+	t.failures = append(t.failures, of.String()+note+beginning(output))
 	fmt.Fprintf(t.out, "%sFAIL  %s%s\n", output, of, note)
+}
+
+// beginning returns the first lines that a test has written. They usually have the cause, and a CI may keep only the end
+// of a long log.
+func beginning(output string) string {
+	const most = 30
+	lines := slices.DeleteFunc(strings.Split(output, "\n"), func(l string) bool {
+		return strings.TrimSpace(l) == "" || strings.HasPrefix(l, "=== ") || strings.HasPrefix(l, "--- ")
+	})
+	return strings.Join(append([]string{""}, lines[:min(len(lines), most)]...), "\n  | ")
 }
 
 // conclude prints the result, and reports whether tests have run and none has failed.

@@ -26,7 +26,7 @@ func TestOnlyPassedTestsAndExpectedSkipsAreGreen(t *testing.T) {
 	}{
 		{"a pass", [][]event{passed, end("pass")}, "1 passed, 0 failed, 0 skipped", "ok    p", true},
 		{"a failure counts once", [][]event{passed, test("TestB", "fail", "got 1\n"), end("fail")},
-			"1 passed, 1 failed, 0 skipped", "got 1", false},
+			"1 passed, 1 failed, 0 skipped", "failed: p TestB\n  | got 1\n", false},
 		{"an expected skip", [][]event{passed, test("TestOld/x", "skip", "x.go:1: needs a release\n"), end("pass")},
 			"1 passed, 0 failed, 1 skipped", "skipped as expected (1): needs a release", true},
 		{"that test, skipped for another reason", [][]event{passed, test("TestOld/x", "skip", "needs root\n"), end("pass")},
