@@ -31,6 +31,7 @@ func (u *up) startNetwork() error {
 		return err
 	}
 	c := NetworkConfig(u.inst, u.cfg, u.opt.Log)
+	c.PolicyDenies = u.policies.denies
 	for i, n := range c.Nodes {
 		if was := conditions[n.Name]; was != "" {
 			u.Say("  node %s is %s; bring it back with `minato node start %s`", n.Name, was, n.Name)

@@ -47,6 +47,16 @@ func (e *enforcer) policyWarning() string {
 	return ""
 }
 
+// denies is nodes.Config.PolicyDenies. At the start, the rules of an earlier process may be in force.
+func (e *enforcer) denies(pod netip.Addr, to netip.AddrPort) bool {
+	select {
+	case <-e.ready:
+		return e.DeniesEgress(pod, to)
+	default:
+		return true
+	}
+}
+
 // openPolicies chooses the mode for NetworkPolicies, if the instance has none yet, and makes the Enforcer.
 func (u *up) openPolicies(writers statuswriter.API) (err error) {
 	api := u.api.Load()

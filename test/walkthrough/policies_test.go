@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"minato/test/world"
 )
@@ -258,4 +259,7 @@ func TestNetworkPoliciesOnTheMachineItself(t *testing.T) {
 	s.await(t, "name")
 	s.Must(t, "nft", "flush", "ruleset")
 	s.await(t, "name")
+	// No pod may reach the API now. The probes of the host would need about 12 seconds to blame the firewall for that.
+	time.Sleep(15 * time.Second)
+	mustVerb(t, s.World, "status")
 }

@@ -184,6 +184,12 @@ func TestTheWayFromAPodOfTheHostToTheAPIIsTried(t *testing.T) {
 	if f := try(); len(f) != 1 || !f[0].Broken || f[0].Cuts != PodsToHost {
 		t.Errorf("got %+v", f)
 	}
+	n.config.PolicyDenies = func(pod netip.Addr, to netip.AddrPort) bool {
+		return c.Families[0].PodCIDR.Contains(pod) && to.String() == netnstest.HostAddr+":6443"
+	}
+	if f := try(); len(f) > 0 {
+		t.Errorf("the host is blamed for what a NetworkPolicy denies: %+v", f)
+	}
 }
 
 func TestPortsOfAHostNodeAreRestored(t *testing.T) {

@@ -61,6 +61,8 @@ type Config struct {
 	Established bool
 	// Resolvers are DNS servers that the host still has to reach if their addresses are in the pod or Service range.
 	Resolvers []netip.Addr
+	// PolicyDenies reports whether NetworkPolicies may deny a pod's TCP connection. nil: they deny none.
+	PolicyDenies func(pod netip.Addr, to netip.AddrPort) bool
 }
 
 // DataPath lists what a data path adds to the namespace of its node: the names of its nftables tables, and the

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -71,9 +72,9 @@ func (h *host) podNamespaces() (all []netns.NS, err error) {
 	return all, err
 }
 
-// isPlainPod reports whether a pod's network is as Attach has made it. A pod with a firewall or a VPN of its own, or
-// one that is starting or ending, says nothing about the host.
-func isPlainPod(ns netns.NS, b border) bool {
+// isPlainPod reports whether a pod's network is as Attach has made it. A pod says nothing about the host if it has a
+// firewall or a VPN of its own, if it is starting or ending, or if a NetworkPolicy keeps it from the API.
+func (n *Network) isPlainPod(ns netns.NS, b border) bool {
 	pod, err := openWithTables(ns)
 	if err != nil {
 		return false
@@ -85,8 +86,14 @@ func isPlainPod(ns netns.NS, b border) bool {
 		}
 	}
 	routes, err := pod.RouteGet(b.onHost.addr.AsSlice())
-	return err == nil && len(routes) > 0 && routes[0].Gw.Equal(b.gateway().AsSlice()) &&
-		!legacy{space: pod, ipv6: b.ipv6()}.inUse()
+	if err != nil || len(routes) == 0 || !routes[0].Gw.Equal(b.gateway().AsSlice()) {
+		return false
+	}
+	addr, _ := netip.AddrFromSlice(routes[0].Src)
+	if denies := n.config.PolicyDenies; denies != nil && denies(addr.Unmap(), b.api()) {
+		return false
+	}
+	return !legacy{space: pod, ipv6: b.ipv6()}.inUse()
 }
 
 // probeFromPod tries the way from a pod of a Host node to the API. It keeps to one pod while that works, so that the
@@ -96,7 +103,7 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	if len(b.hostPorts) == 0 {
 		return nil
 	}
-	if !p.pod.IsHost() && p.tryAPI(ctx, p.pod, b) == nil {
+	if !p.pod.IsHost() && n.isPlainPod(p.pod, b) && p.tryAPI(ctx, p.pod, b) == nil {
 		return nil
 	}
 	p.pod = netns.NS{}
@@ -105,7 +112,7 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	}
 	pods, _ := n.host.podNamespaces() // without a pod, there is no way to try
 	for i := range pods {
-		if pod := pods[(p.next+i)%len(pods)]; isPlainPod(pod, b) {
+		if pod := pods[(p.next+i)%len(pods)]; n.isPlainPod(pod, b) {
 			err := p.tryAPI(ctx, pod, b)
 			if err == nil {
 				p.pod = pod

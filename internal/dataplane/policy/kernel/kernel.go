@@ -131,6 +131,16 @@ func (a *Applier) Closed() map[model.ObjectName]string {
 	return all
 }
 
+// DeniesEgress reports whether the policies deny a pod's TCP connection, or whether that is not known.
+func (a *Applier) DeniesEgress(pod netip.Addr, to netip.AddrPort) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.plan == nil {
+		return !a.settled
+	}
+	return !a.plan.Allows(netpol.Egress, pod, to.Addr(), model.TCP, to.Port())
+}
+
 func (a *Applier) apply(steps []policy.Step, err error) error {
 	for i := 0; i < len(steps) && err == nil; i++ {
 		if i > 0 {
