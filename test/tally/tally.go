@@ -157,8 +157,8 @@ func (t *tally) fail(of id, note, output string) {
 	fmt.Fprintf(t.out, "%sFAIL  %s%s\n", output, of, note)
 }
 
-// beginning returns the first lines that a test has written. They usually have the cause, and a CI may keep only the end
-// of a long log.
+// beginning returns the first lines that a test has written. They usually have the cause, and a CI may keep only the
+// end of a long log.
 func beginning(output string) string {
 	const most = 30
 	lines := slices.DeleteFunc(strings.Split(output, "\n"), func(l string) bool {
