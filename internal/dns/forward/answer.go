@@ -15,7 +15,9 @@ type Answer struct {
 	Rcode                     int
 	Authoritative             bool
 	Authentic                 bool // the upstream has validated it
+	Partial                   bool // it is truncated, and the rest could not be fetched; it is never cached
 	Answers, Authority, Extra uint16
+	Limit                     string // names the limit that has rejected the query, if one has
 
 	wire     []byte // the whole message
 	records  int    // offset in wire of the records
@@ -45,7 +47,10 @@ func newAnswer(m *mdns.Msg, c *Caching) (*Answer, error) {
 		}
 	}
 	m.Extra = kept
-	keep := c.Apply(m)
+	var keep time.Duration
+	if !m.Truncated {
+		keep = c.Apply(m)
+	}
 	m.Compress = true
 	wire, err := m.Pack()
 	if err != nil {
@@ -57,7 +62,7 @@ func newAnswer(m *mdns.Msg, c *Caching) (*Answer, error) {
 		return nil, fmt.Errorf("the upstream's answer has response code %d", m.Rcode)
 	}
 	a := &Answer{
-		Rcode: m.Rcode, Authoritative: m.Authoritative, Authentic: m.AuthenticatedData,
+		Rcode: m.Rcode, Authoritative: m.Authoritative, Authentic: m.AuthenticatedData, Partial: m.Truncated,
 		Answers: uint16(len(m.Answer)), Authority: uint16(len(m.Ns)), Extra: uint16(len(m.Extra)),
 		wire: wire, records: headerLen + length + 4, received: time.Now(), keep: keep,
 		keepTTL: c.KeepTTL, positive: m.Rcode == mdns.RcodeSuccess && resolves(m),

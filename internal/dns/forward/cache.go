@@ -113,7 +113,7 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 	if e := c.items[k]; e != nil {
 		old, settings := e.Value.(*item), &k.pool.caching.Stale
 		stale := old.stale(now)
-		if stale != nil && (!a.usable() || settings.PreferPositive && stale.positive && !a.positive) {
+		if stale != nil && (!a.usable() || a.Partial || settings.PreferPositive && stale.positive && !a.positive) {
 			if old.left(now) > 0 {
 				return old.a
 			}
@@ -123,7 +123,7 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 		if old.left(now) > 0 {
 			i.hits, i.lastHit = old.hits, old.lastHit
 		}
-		if a.keep > 0 || a.usable() { // an answer that is not cached still outdates the old one
+		if a.keep > 0 || a.usable() && !a.Partial { // an answer that is not cached still outdates the old one
 			c.remove(e)
 		}
 	}

@@ -16,37 +16,88 @@ import (
 const (
 	headerLen = 12
 	udpSize   = 1232 // of answers; such a packet needs no fragments on any usual link (DNS Flag Day 2020)
+	readSize  = 4096 // of a UDP packet, because some upstreams ignore udpSize; a longer one counts as truncated
+
+	// restTimeout is how long a client over UDP waits for the rest of a truncated answer. A firewall may drop TCP.
+	restTimeout = time.Second
 )
+
+var errMalformed = errors.New("malformed message")
 
 // request is a question on its way to upstreams.
 type request struct {
 	Question
 	overTCP     bool // the client has asked over TCP
+	edns        bool // with an OPT record
 	again       bool // it was asked before without an answer, so kept connections may be dead
 	noRecursion bool
 }
 
-// ask sends the question over UDP, and over TCP if the answer does not fit or the client has used TCP. An upstream that
-// does not support the OPT record is asked without it from then on. A timeout that is not 0 limits each wait for an
-// answer.
+// accepts reports whether an answer ends the search. A client over TCP has no other way to get the rest.
+func (q request) accepts(a *Answer) bool { return !a.Partial || !q.overTCP }
+
+// message returns the query with a random id. Some upstreams drop queries with EDNS or the AD bit, so a retry has
+// neither, unless the client has set DO.
+func (q request) message() *dns.Msg {
+	m := new(dns.Msg).SetQuestion(q.text(), q.Type)
+	m.CheckingDisabled, m.RecursionDesired = q.CheckingDisabled, !q.noRecursion
+	m.AuthenticatedData = !q.again // the answer is shared with clients that want to know (RFC 6840, 5.7)
+	if q.DNSSEC || q.edns && !q.again {
+		m.SetEdns0(udpSize, q.DNSSEC)
+	}
+	return m
+}
+
+// ask sends the query as the client has: over the same transport, and with or without EDNS. A timeout that is not 0
+// limits each wait for an answer.
 func (u *upstream) ask(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	withOPT := u.withOPT.Load()
+	send := u.overUDPFirst
 	if u.noUDP || q.overTCP && !u.preferUDP {
-		m, err := u.overStream(ctx, q, withOPT, timeout)
+		m, err := q.negotiate(ctx, u.overStream, timeout)
 		if err == nil || u.noUDP || timedOut(err) { // otherwise, the upstream may serve UDP only
 			return m, err
 		}
+		send = u.overUDP
 	}
-	m, err := u.overUDP(ctx, q, withOPT, timeout)
-	if err == nil && withOPT && refusesOPT(m) {
-		if m, err = u.overUDP(ctx, q, false, timeout); err == nil {
-			u.withOPT.Store(refusesOPT(m)) // otherwise the question was the reason
-		}
-	}
-	if err == nil && m.Truncated {
-		m, err = u.overStream(ctx, q, withOPT, timeout)
+	q.edns = q.edns || q.overTCP // such a client takes a long answer
+	return q.negotiate(ctx, send, timeout)
+}
+
+// transport sends a query to an upstream, and returns the answer.
+type transport func(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error)
+
+// negotiate repeats a query without EDNS if the upstream rejects that. The DO bit needs EDNS, and is never dropped.
+func (q request) negotiate(ctx context.Context, send transport, timeout time.Duration) (*dns.Msg, error) {
+	m, err := send(ctx, q, timeout)
+	if err == nil && q.edns && !q.DNSSEC && refusesOPT(m) {
+		q.edns = false
+		return send(ctx, q, timeout)
 	}
 	return m, err
+}
+
+// overUDPFirst asks again over TCP if the answer is truncated or cut off. If that fails, a truncated answer stands.
+func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+	m, err := u.overUDP(ctx, q, timeout)
+	if errors.Is(err, errMalformed) {
+		whole, streamErr := u.overStream(ctx, q, timeout)
+		if streamErr != nil {
+			return nil, errors.Join(err, streamErr)
+		}
+		return whole, nil
+	}
+	if err != nil || !m.Truncated {
+		return m, err
+	}
+	if !q.overTCP {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, restTimeout)
+		defer cancel()
+	}
+	if whole, err := u.overStream(ctx, q, timeout); err == nil {
+		return whole, nil
+	}
+	return m, nil
 }
 
 func timedOut(err error) bool {
@@ -60,21 +111,21 @@ func refusesOPT(m *dns.Msg) bool {
 
 // overUDP asks once. Every question has a socket of its own with a random port, and a random id, so that answers are
 // hard to forge.
-func (u *upstream) overUDP(ctx context.Context, q request, withOPT bool, timeout time.Duration) (*dns.Msg, error) {
+func (u *upstream) overUDP(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	conn, err := u.connect(ctx, "udp")
 	if err != nil {
 		return nil, fmt.Errorf("connect to upstream %s: %w", u.addr, err)
 	}
 	defer conn.Close()
-	m, err := q.exchange(ctx, conn, withOPT, timeout)
+	m, err := q.exchange(ctx, conn, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("ask upstream %s over UDP: %w", u.addr, err)
 	}
 	return m, nil
 }
 
-func (u *upstream) overStream(ctx context.Context, q request, withOPT bool, timeout time.Duration) (*dns.Msg, error) {
-	m, err := u.streams.ask(ctx, q, withOPT, timeout)
+func (u *upstream) overStream(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
+	m, err := u.streams.ask(ctx, q, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("ask upstream %s over TCP: %w", u.addr, err)
 	}
@@ -105,35 +156,47 @@ func (c Config) dial(ctx context.Context, network string, from netip.Addr, to ne
 
 // exchange asks on a connection and waits for the answer until ctx ends. It ignores answers to other questions, which
 // may be late or forged.
-func (q request) exchange(ctx context.Context, conn net.Conn, withOPT bool, timeout time.Duration) (*dns.Msg, error) {
+func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Duration) (*dns.Msg, error) {
 	if timeout > 0 {
 		conn.SetDeadline(time.Now().Add(timeout))
 	}
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
-	question := new(dns.Msg).SetQuestion(q.text(), q.Type) // with a random id
-	question.CheckingDisabled, question.RecursionDesired = q.CheckingDisabled, !q.noRecursion
-	question.AuthenticatedData = true // the answer is shared with clients that want to know (RFC 6840, 5.7)
-	if withOPT {
-		question.SetEdns0(udpSize, q.DNSSEC)
-	}
-	c := dns.Conn{Conn: conn, UDPSize: dns.MaxMsgSize}
+	question := q.message()
+	c := dns.Conn{Conn: conn, UDPSize: readSize}
 	if err := c.WriteMsg(question); err != nil {
 		return nil, err
 	}
 	for {
-		m, err := c.ReadMsg()
-		switch {
-		case m == nil && !errors.Is(err, dns.ErrShortRead):
+		var header dns.Header
+		wire, err := c.ReadMsgHeader(&header)
+		if errors.Is(err, dns.ErrShortRead) {
+			continue
+		} else if err != nil {
 			return nil, err
-		case m == nil || !answers(m, question):
-		case err == nil:
-			return m, nil
-		case m.Truncated: // in the middle of a record
-			return &dns.Msg{MsgHdr: dns.MsgHdr{Truncated: true}, Question: m.Question}, nil
+		}
+		m := new(dns.Msg)
+		err = m.Unpack(wire)
+		switch {
+		case rejects(m, question):
+			return new(dns.Msg).SetRcode(question, m.Rcode), nil
+		case !answers(m, question):
+		case err != nil && m.Truncated: // in the middle of a record
+			return &dns.Msg{MsgHdr: m.MsgHdr, Question: m.Question}, nil
+		case err != nil:
+			return nil, fmt.Errorf("%w: %w", errMalformed, err)
+		case len(m.Answer) < int(header.Ancount) && !m.Truncated: // Unpack accepts a cut between two records
+			return nil, fmt.Errorf("%w: %d of %d answer records", errMalformed, len(m.Answer), header.Ancount)
 		default:
-			return nil, fmt.Errorf("malformed message: %w", err)
+			return m, nil
 		}
 	}
+}
+
+// rejects reports whether m is an error without a question, as servers send for a query that they cannot parse or do
+// not serve. Only its response code is used, and none of these says anything about a name.
+func rejects(m, sent *dns.Msg) bool {
+	return m.Response && m.Id == sent.Id && len(m.Question) == 0 && slices.Contains(
+		[]int{dns.RcodeFormatError, dns.RcodeServerFailure, dns.RcodeNotImplemented, dns.RcodeRefused}, m.Rcode)
 }
 
 // answers reports whether m has the id and the question that were sent.

@@ -1,6 +1,7 @@
 // Package forward looks up names at upstream DNS servers, and caches the answers.
 //
-//	forward.go   Forwarder: shares lookups between clients, and limits them
+//	forward.go   Forwarder: shares lookups between clients
+//	limits.go    how many queries a Rule and a client may have in progress
 //	rule.go      the settings of a `forward`
 //	caching.go   the settings of a `cache`, and how long they let an answer live
 //	cache.go     the cache, with stale answers and early renewal
@@ -30,13 +31,6 @@ import (
 	"minato/internal/sys/netns"
 )
 
-const (
-	maxLookups   = 1000            // different questions in progress for each Rule
-	maxWaiters   = 10_000          // clients' questions that wait for them
-	maxPerClient = 200             // waiting questions of one client, so that there is room for others
-	budget       = 5 * time.Second // for one question, because the resolvers of clients give up then
-)
-
 // Question is what clients want to know. Equal questions have the same answer.
 type Question struct {
 	Name             string // wire format, in lower case
@@ -55,6 +49,7 @@ func (q Question) text() string {
 type Client struct {
 	Addr netip.Addr
 	TCP  bool
+	EDNS bool // its query has an OPT record
 }
 
 // Config is what a Forwarder needs.
@@ -68,16 +63,6 @@ type Config struct {
 	// asked from ClusterNetns.
 	Cluster      []netip.Prefix
 	ClusterNetns netns.NS
-
-	Caches bool // a client over TCP may be a cache that asks for a whole node, so more of its questions may wait
-}
-
-// mostWaiting is how many questions of one client may wait.
-func (c *Config) mostWaiting(client Client) int {
-	if c.Caches && client.TCP {
-		return maxLookups
-	}
-	return maxPerClient
 }
 
 // Forwarder asks upstreams. It asks equal questions at the same time only once, which limits the work and prevents
@@ -95,10 +80,14 @@ type Forwarder struct {
 	pools  sync.WaitGroup // of the updates and health checks of all pools
 
 	mu      sync.Mutex
-	lookups map[key]*lookup
-	waiters int
-	clients map[netip.Addr]int // waiters of each client
+	lookups map[lookupKey]*lookup
 	ended   bool
+}
+
+// lookupKey keeps clients over TCP apart, because a lookup for clients over UDP may end with a partial answer.
+type lookupKey struct {
+	key
+	overTCP bool
 }
 
 // lookup is a question in progress.
@@ -115,7 +104,7 @@ type waiter struct {
 
 // New returns a Forwarder without upstreams.
 func New(cfg Config) *Forwarder {
-	f := &Forwarder{cfg: cfg, dial: cfg.dial, lookups: map[key]*lookup{}, clients: map[netip.Addr]int{}}
+	f := &Forwarder{cfg: cfg, dial: cfg.dial, lookups: map[lookupKey]*lookup{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.metrics = newMetrics(cfg.Server, &f.cache)
 	return f
@@ -159,29 +148,25 @@ func (p *Pool) Cached(q Question) *Answer {
 	return a
 }
 
-// Ask looks up the answer for a client, and then calls deliver once, possibly before Ask returns. Above the limit of a
-// Corefile, the answer is REFUSED, as with CoreDNS. Above a limit of ours, it is SERVFAIL.
+// Ask looks up the answer for a client, and then calls deliver once, possibly before Ask returns.
 func (p *Pool) Ask(q Question, client Client, deliver func(*Answer)) {
 	f := p.f
 	f.mu.Lock()
-	l := f.lookups[key{q, p}]
+	l := f.lookups[lookupKey{key{q, p}, client.TCP}]
 	var now *Answer
 	switch {
-	case l == nil && p.lookups >= p.maxLookups():
-		now = p.rejection()
 	case l != nil && l.overdue != nil:
 		now = l.overdue
 		f.metrics.stale.Inc()
-	case f.waiters >= maxWaiters || f.ended,
-		// A forward to loopback asks for all clients.
-		f.clients[client.Addr] >= f.cfg.mostWaiting(client) && !client.Addr.IsLoopback():
+	case f.ended:
 		now = &Answer{Rcode: dns.RcodeServerFailure}
-		f.metrics.rejected.Inc()
 	default:
-		f.waiters++
-		f.clients[client.Addr]++
+		now = p.admit(client.Addr, l == nil)
+	}
+	if now == nil {
+		p.usage.addWaiters(client.Addr, 1)
 		if l == nil {
-			l = f.start(p, request{Question: q, overTCP: client.TCP})
+			l = f.start(p, request{Question: q, overTCP: client.TCP, edns: client.EDNS})
 		}
 		l.waiting = append(l.waiting, waiter{client.Addr, deliver})
 	}
@@ -192,27 +177,30 @@ func (p *Pool) Ask(q Question, client Client, deliver func(*Answer)) {
 }
 
 // Waiting returns the number of clients' questions that wait for an answer.
-func (f *Forwarder) Waiting() int {
+func (f *Forwarder) Waiting() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.waiters
+	for _, l := range f.lookups {
+		n += len(l.waiting)
+	}
+	return n
 }
 
 // renew refreshes a cached answer if the limits allow it.
 func (f *Forwarder) renew(p *Pool, q Question) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lookups[key{q, p}] == nil && p.lookups < (p.maxLookups()+1)/2 && !f.ended {
+	if f.lookups[lookupKey{key: key{q, p}}] == nil && p.usage.lookups < (p.maxLookups()+1)/2 && !f.ended {
 		f.metrics.renewed.Inc()
-		f.start(p, request{Question: q})
+		f.start(p, request{Question: q, edns: true})
 	}
 }
 
 // start begins a lookup. f.mu is held.
 func (f *Forwarder) start(p *Pool, q request) *lookup {
 	l := new(lookup)
-	f.lookups[key{q.Question, p}] = l
-	p.lookups++
+	f.lookups[lookupKey{key{q.Question, p}, q.overTCP}] = l
+	p.usage.lookups++
 	f.wg.Go(func() { f.run(l, p, q) })
 	return l
 }
@@ -226,50 +214,31 @@ func (f *Forwarder) run(l *lookup, p *Pool, q request) {
 			f.mu.Lock()
 			l.overdue = old
 			f.mu.Unlock()
-			f.deliver(l, old)
+			f.deliver(l, p, old)
 		})
 		defer late.Stop()
 	}
 	a := p.resolve(f.ctx, q)
 	if a == nil {
 		a = failure(q.Question, p.caching)
+	} else if a.Partial && a.Answers == 0 && q.overTCP { // over TCP, a client would take it for NODATA
+		a = &Answer{Rcode: dns.RcodeServerFailure}
 	}
 	a = f.cache.put(k, a, time.Now())
 	f.mu.Lock()
-	delete(f.lookups, k) // the next client starts a new lookup
-	p.lookups--
+	delete(f.lookups, lookupKey{k, q.overTCP}) // the next client starts a new lookup
+	p.usage.lookups--
 	f.mu.Unlock()
-	f.deliver(l, a)
-}
-
-// enter counts a lookup that an earlier Rule passes on to p, if the limit of p allows it.
-func (f *Forwarder) enter(p *Pool) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if p.lookups >= p.maxLookups() {
-		return false
-	}
-	p.lookups++
-	return true
-}
-
-// leave undoes enter.
-func (f *Forwarder) leave(p *Pool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	p.lookups--
+	f.deliver(l, p, a)
 }
 
 // deliver gives an answer to all clients that wait for a lookup.
-func (f *Forwarder) deliver(l *lookup, a *Answer) {
+func (f *Forwarder) deliver(l *lookup, p *Pool, a *Answer) {
 	f.mu.Lock()
 	waiting := l.waiting
 	l.waiting = nil
-	f.waiters -= len(waiting)
 	for _, w := range waiting {
-		if f.clients[w.client]--; f.clients[w.client] == 0 {
-			delete(f.clients, w.client)
-		}
+		p.usage.addWaiters(w.client, -1)
 	}
 	f.mu.Unlock()
 	if a.stale {

@@ -45,10 +45,13 @@ func TestAnswersAreKeptForTheirTTL(t *testing.T) {
 
 func TestForgedAndStrayAnswersArePassedOver(t *testing.T) {
 	forge := map[string]func(m *mdns.Msg){
-		"another id":       func(m *mdns.Msg) { m.Id++ },
-		"another question": func(m *mdns.Msg) { m.Question[0].Name = "other.example.com." },
-		"another type":     func(m *mdns.Msg) { m.Question[0].Qtype = mdns.TypeMX },
-		"a question":       func(m *mdns.Msg) { m.Response = false },
+		"another id":                  func(m *mdns.Msg) { m.Id++ },
+		"another question":            func(m *mdns.Msg) { m.Question[0].Name = "other.example.com." },
+		"another type":                func(m *mdns.Msg) { m.Question[0].Qtype = mdns.TypeMX },
+		"no question":                 func(m *mdns.Msg) { m.Question = nil },
+		"NXDOMAIN without a question": func(m *mdns.Msg) { m.Question, m.Rcode = nil, mdns.RcodeNameError },
+		"FORMERR with another id":     func(m *mdns.Msg) { m.Question, m.Rcode, m.Id = nil, mdns.RcodeFormatError, m.Id+1 },
+		"a question":                  func(m *mdns.Msg) { m.Response = false },
 	}
 	for name, change := range forge {
 		t.Run(name, func(t *testing.T) {

@@ -128,31 +128,6 @@ func TestTheCacheIsBoundedInBytesAndForgetsWhatIsNotUsed(t *testing.T) {
 	}
 }
 
-func TestOneClientLeavesRoomForOthers(t *testing.T) {
-	simulate(t, "", func(s *simulation) {
-		p := s.pool(Rule{}, mock{udp: late(time.Second/2, first.udp)})
-		for i := range maxPerClient {
-			go s.ask(p, fmt.Sprintf("n%d.example.com.", i))
-		}
-		time.Sleep(time.Millisecond)
-		s.want(p, "a.example.", "SERVFAIL", 0)
-		if got, _ := s.askAs(Client{Addr: netip.MustParseAddr("192.0.2.9")}, p, "a.example."); got != "192.0.2.1 0" {
-			s.t.Errorf("another client got %s", got)
-		}
-	})
-}
-
-// Server blocks on another port get the questions of all clients from loopback.
-func TestLoopbackMayAskForManyClients(t *testing.T) {
-	simulate(t, "", func(s *simulation) {
-		p := s.pool(Rule{}, mock{udp: late(time.Second/2, first.udp)})
-		for i := range maxPerClient + 1 {
-			go s.askAs(Client{Addr: netip.IPv6Loopback()}, p, fmt.Sprintf("n%d.example.com.", i))
-		}
-		s.wantAsked(make([]int, maxPerClient+1)...)
-	})
-}
-
 func TestQuestionsToUpstreamsHaveRandomIDsAndPorts(t *testing.T) {
 	var mu sync.Mutex
 	ids, ports := map[uint16]bool{}, map[string]bool{}

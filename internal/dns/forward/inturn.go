@@ -3,6 +3,7 @@ package forward
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -15,6 +16,7 @@ import (
 const (
 	defaultMaxFails   = 2
 	defaultCheckEvery = 500 * time.Millisecond
+	lastStart         = 5 * time.Second // of an attempt, as in CoreDNS
 	checkTimeout      = time.Second
 	minPause          = 10 * time.Millisecond // keeps retries from spinning when an upstream refuses at once
 )
@@ -25,7 +27,8 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 	list, retries := p.listed(), &p.rule.Retries
 	attempts := cmp.Or(retries.Attempts, 2*len(list)) // if negative, it never reaches 0
 	failovers, skipped := 0, 0
-	deadline := time.Now().Add(budget)
+	deadline := time.Now().Add(lastStart)
+	var partial *Answer
 	for i := 0; len(list) > 0 && attempts != 0 && ctx.Err() == nil && time.Now().Before(deadline); i++ {
 		if i == len(list) {
 			i, skipped, q.again = 0, 0, true
@@ -49,11 +52,16 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 			}
 			continue
 		}
+		if !q.accepts(a) {
+			partial = a
+			attempts--
+			continue
+		}
 		if failovers++; failovers == len(list) || !slices.Contains(retries.Failover, a.Rcode) {
 			return a
 		}
 	}
-	return nil
+	return partial
 }
 
 // listed returns the upstreams in the order of the policy, without those that lead back to this server.
@@ -90,7 +98,7 @@ func (p *Pool) checkHealth(u *upstream) {
 			ctx, cancel := context.WithTimeout(p.ctx, checkTimeout)
 			_, err := u.ask(ctx, q, 0)
 			cancel()
-			if err == nil {
+			if err == nil || errors.Is(err, errMalformed) { // any reply shows that it is alive
 				u.failedChecks.Store(0)
 				return
 			}

@@ -7,14 +7,13 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/miekg/dns"
 )
 
 const (
 	firstPatience = time.Second     // for the last upstream in the first round, because lost packets are the usual reason
 	patience      = 2 * time.Second // in later rounds, and before an upstream counts as silent
 	rounds        = 3
+	budget        = 4 * time.Second // of a race; clients give up after 5 seconds
 
 	hedgeMin, hedgeMax = 50 * time.Millisecond, 500 * time.Millisecond
 )
@@ -62,19 +61,10 @@ func (p *Pool) resolve(ctx context.Context, q request) *Answer {
 		return nil
 	}
 	if !p.f.enter(next) {
-		return next.rejection()
+		return next.rejectLookup()
 	}
 	defer p.f.leave(next)
 	return next.resolve(ctx, q)
-}
-
-// rejection is the answer to a question above the limit of the Rule.
-func (p *Pool) rejection() *Answer {
-	p.f.metrics.rejected.Inc()
-	if p.rule.MaxConcurrent > 0 {
-		return &Answer{Rcode: dns.RcodeRefused}
-	}
-	return &Answer{Rcode: dns.RcodeServerFailure}
 }
 
 // race asks one upstream after the other until one answers, even if the answer is that the name does not exist. It
@@ -126,7 +116,7 @@ func (r *race) await(ctx context.Context, wait time.Duration) *Answer {
 	defer t.Stop()
 	select {
 	case got := <-r.results:
-		if got.err == nil && got.a.usable() {
+		if got.err == nil && got.a.usable() && r.q.accepts(got.a) {
 			for _, earlier := range r.attempts[:max(slices.Index(r.attempts, got.of), 0)] {
 				if earlier.u != got.of.u {
 					earlier.u.overtaken(time.Now())
@@ -135,7 +125,10 @@ func (r *race) await(ctx context.Context, wait time.Duration) *Answer {
 			return got.a
 		}
 		if got.err == nil {
-			r.refused, r.last = append(r.refused, got.of.u), got.a
+			r.refused = append(r.refused, got.of.u)
+			if r.last == nil || !r.last.Partial { // some records are better than an error
+				r.last = got.a
+			}
 		}
 		r.attempts = slices.DeleteFunc(r.attempts, func(a *attempt) bool { return a == got.of })
 	case <-t.C:

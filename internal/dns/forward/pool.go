@@ -28,7 +28,7 @@ type Pool struct {
 	ctx     context.Context // ends with Close
 	close   context.CancelFunc
 
-	lookups  int          // in progress; guarded by Forwarder.mu
+	usage    usage
 	sockets  atomic.Int64 // open for the lookups
 	list     atomic.Pointer[[]*upstream]
 	contents []byte         // of the file when it was last read; only for load
@@ -40,6 +40,7 @@ type Pool struct {
 // NewPool returns the upstreams of a Rule, and keeps them up to date until Close is called.
 func (f *Forwarder) NewPool(r Rule) *Pool {
 	p := &Pool{f: f, rule: r, caching: cmp.Or(r.Cache, &defaultCaching), suspects: make(chan *upstream, 16)}
+	p.usage.clients = map[netip.Addr]int{}
 	p.list.Store(new([]*upstream))
 	p.load()
 	p.ctx, p.close = context.WithCancel(f.ctx)
@@ -56,11 +57,6 @@ func (p *Pool) SetNext(next *Pool) { p.next = next }
 
 // Close ends the updates and closes idle connections. Lookups in progress go on.
 func (p *Pool) Close() { p.close() }
-
-func (p *Pool) maxLookups() int { return cmp.Or(p.rule.MaxConcurrent, maxLookups) }
-
-// maxSockets limits the number of open sockets: one for each lookup, and as many for second attempts.
-func (p *Pool) maxSockets() int64 { return 2 * int64(p.maxLookups()) }
 
 // load sets the list from the rule, or from the file if that has changed. After an error the list stays as it is.
 func (p *Pool) load() {

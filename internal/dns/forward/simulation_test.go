@@ -126,6 +126,8 @@ type pipeWriter struct {
 
 func (w pipeWriter) WriteMsg(m *mdns.Msg) error { return w.conn.WriteMsg(m) }
 
+func (w pipeWriter) Write(b []byte) (int, error) { return w.conn.Write(b) }
+
 // received returns the questions of a type that the mocks have received.
 func (s *simulation) received(qtype uint16) []seen {
 	synctest.Wait()
@@ -151,16 +153,25 @@ func (s *simulation) ask(p *Pool, name string) (string, time.Duration) {
 	return s.askAs(Client{}, p, name)
 }
 
-func (s *simulation) askAs(client Client, p *Pool, name string) (string, time.Duration) {
+// lookUp asks the cache, and then the upstreams.
+func lookUp(p *Pool, client Client, q Question) *Answer {
+	if a := p.Cached(q); a != nil {
+		return a
+	}
+	answer := make(chan *Answer, 1)
+	p.Ask(q, client, func(a *Answer) { answer <- a })
+	return <-answer
+}
+
+func addressOf(name string) Question {
 	wire := make([]byte, 255)
 	n, _ := mdns.PackDomainName(name, wire, 0, nil, false)
-	q, began := Question{Name: string(wire[:n]), Type: mdns.TypeA}, time.Now()
-	a := p.Cached(q)
-	if a == nil {
-		answer := make(chan *Answer, 1)
-		p.Ask(q, client, func(a *Answer) { answer <- a })
-		a = <-answer
-	}
+	return Question{Name: string(wire[:n]), Type: mdns.TypeA}
+}
+
+func (s *simulation) askAs(client Client, p *Pool, name string) (string, time.Duration) {
+	began := time.Now()
+	a := lookUp(p, client, addressOf(name))
 	records, err := a.Records()
 	if err != nil {
 		s.t.Error(err)

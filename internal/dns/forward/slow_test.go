@@ -61,7 +61,7 @@ func TestASlowUpstreamAnswersAsLongAsAQuestionMayTake(t *testing.T) {
 func TestWithoutAnAnswerTheClientIsToldSERVFAIL(t *testing.T) {
 	simulate(t, "dead", func(s *simulation) { s.want(s.pool(Rule{}, mock{}), "a.example.", "SERVFAIL", 0) })
 	simulate(t, "silent", func(s *simulation) {
-		s.want(s.pool(Rule{}, mock{udp: dnstest.Silent}), "a.example.", "SERVFAIL", budget)
+		s.want(s.pool(Rule{}, mock{udp: dnstest.Silent}), "a.example.", "SERVFAIL", 4*time.Second)
 	})
 }
 

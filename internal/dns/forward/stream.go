@@ -37,7 +37,7 @@ type stream struct {
 
 // ask asks on a connection that no other question uses at the same time. If the upstream has closed a kept connection,
 // it tries another one. A timeout that is not 0 limits the wait for the answer.
-func (c *streams) ask(ctx context.Context, q request, withOPT bool, timeout time.Duration) (*dns.Msg, error) {
+func (c *streams) ask(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	for {
 		var conn *stream
 		if !q.again {
@@ -50,7 +50,7 @@ func (c *streams) ask(ctx context.Context, q request, withOPT bool, timeout time
 				return nil, fmt.Errorf("connect: %w", err)
 			}
 		}
-		m, err := q.exchange(ctx, conn, withOPT, timeout)
+		m, err := q.exchange(ctx, conn, timeout)
 		if err == nil {
 			c.put(conn)
 			return m, nil

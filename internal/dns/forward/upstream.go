@@ -23,7 +23,6 @@ type upstream struct {
 	streams   streams
 	noUDP     bool
 	preferUDP bool
-	withOPT   atomic.Bool // it may support OPT records
 
 	asked  atomic.Bool  // it was asked at least once, so it was or will be probed for a loop
 	loop   atomic.Bool  // it sends our questions back to this server
@@ -47,7 +46,6 @@ func (f *Forwarder) newUpstream(a netip.AddrPort, r *Rule) *upstream {
 		u.streams.tls = &tls.Config{ServerName: cmp.Or(t.ServerName, a.Addr().String()), RootCAs: t.Roots,
 			Certificates: t.Certificates, MinVersion: tls.VersionTLS12}
 	}
-	u.withOPT.Store(true)
 	return u
 }
 

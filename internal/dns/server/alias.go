@@ -24,6 +24,9 @@ func (r *responder) follow(target string, out, b []byte,
 			found = nil
 		}
 		reply = complete(&q, q.start(nil, head), found)
+		if found != nil && found.Truncated {
+			reply[2] |= flagTC >> 8
+		}
 		count.reply(zone, rcode(reply))
 		return reply
 	}
@@ -35,7 +38,7 @@ func (r *responder) follow(target string, out, b []byte,
 	other = binary.BigEndian.AppendUint16(other, classIN)
 	other = append(other, b[q.end:]...)
 	waits := false
-	inner := responder{s: r.s, count: new(counters), client: r.client, began: r.began, turn: r.turn,
+	inner := responder{s: r.s, count: new(counters), tcp: r.tcp, client: r.client, began: r.began, turn: r.turn,
 		aliases: r.aliases + 1, later: func() func([]byte) {
 			send := r.later()
 			waits = true

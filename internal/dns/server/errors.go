@@ -1,7 +1,7 @@
 package server
 
 import (
-	"log/slog"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -12,26 +12,34 @@ import (
 
 const errorLogEvery = 5 * time.Second
 
-// errorLog logs forwarded questions without an answer. It writes one line at a time for many, with their number. It is
-// safe for concurrent use.
-type errorLog struct {
-	log  *slog.Logger
+// sampler picks one event in errorLogEvery for the log. It is safe for concurrent use.
+type sampler struct {
 	next atomic.Int64 // unix nanoseconds from which a line may be written
 	more atomic.Int64
 }
 
-// logFailure logs a question if its answer is a failure and the Corefile wants that.
-func (s *Server) logFailure(q *query, a *forward.Answer) {
-	if a.Rcode == mdns.RcodeServerFailure && s.settings.Load().LogErrors {
-		s.errors.note(q)
+// sample returns the number of events that a line stands for, or 0 if no line is due.
+func (s *sampler) sample() int64 {
+	n, now, next := s.more.Add(1), time.Now().UnixNano(), s.next.Load()
+	if now < next || !s.next.CompareAndSwap(next, now+int64(errorLogEvery)) {
+		return 0
 	}
+	s.more.Add(-n)
+	return n
 }
 
-func (l *errorLog) note(q *query) {
-	n, now, next := l.more.Add(1), time.Now().UnixNano(), l.next.Load()
-	if now < next || !l.next.CompareAndSwap(next, now+int64(errorLogEvery)) {
-		return
+// logFailure logs a query that a limit has rejected, and one without an answer if the Corefile wants that.
+func (s *Server) logFailure(q *query, client netip.Addr, a *forward.Answer) {
+	switch {
+	case a.Limit != "":
+		if n := s.rejections.sample(); n > 0 {
+			s.log.Warn("dns: a limit has rejected queries", "limit", a.Limit, "client", client, "name", q.name.String(),
+				"queries", n)
+		}
+	case a.Rcode == mdns.RcodeServerFailure && s.settings.Load().LogErrors:
+		if n := s.failures.sample(); n > 0 {
+			s.log.Warn("dns: no upstream answered", "name", q.name.String(), "type", mdns.Type(q.qtype).String(),
+				"questions", n)
+		}
 	}
-	l.more.Add(-n)
-	l.log.Warn("dns: no upstream answered", "name", q.name.String(), "type", mdns.Type(q.qtype).String(), "questions", n)
 }

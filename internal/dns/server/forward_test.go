@@ -73,3 +73,15 @@ func TestTheFlagsOfAnUpstreamReachTheClient(t *testing.T) {
 		}
 	}
 }
+
+func TestAPartialAnswerKeepsTCOnEveryPath(t *testing.T) {
+	rest := "kubernetes cluster.local; cache; forward . " + dnstest.Start(t, dnstest.Partial).Addr.String() + "; }"
+	for _, text := range []string{". {; " + rest, ". {; rewrite name a.corp a.example; " + rest} {
+		_, at := withCorefile(t, text)
+		for _, name := range []string{"a.corp.", "out.default.svc.cluster.local."} {
+			if m := dnstest.Exchange(t, "udp", at, dnstest.Question(name, mdns.TypeA)); !m.Truncated || len(m.Answer) < 10 {
+				t.Errorf("%s\n%v", text, m)
+			}
+		}
+	}
+}

@@ -94,3 +94,28 @@ func TestDurationsAndSizesAreCounted(t *testing.T) {
 		return maps.Equal(got, want)
 	})
 }
+
+func TestEachQueryIsCountedOnceWhateverAnswersIt(t *testing.T) {
+	s, at := withCorefile(t, `. {; log; acl acl {; block; }; rewrite name rewrite hosts; template IN A template; `+
+		`template IN A alias {; answer "alias. CNAME hosts."; }; hosts {; 192.0.2.1 hosts; fallthrough; }; `+
+		`kubernetes cluster.local {; fallthrough; }; }`)
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(s)
+	for i, name := range []string{"acl.", "rewrite.", "template.", "alias.", "hosts.", "nobody.", "no.cluster.local.",
+		"out.default.svc.cluster.local."} {
+		dnstest.Exchange(t, "udp", at, dnstest.Question(name, mdns.TypeA))
+		families, err := registry.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		sums := map[string]int{}
+		for _, f := range families {
+			for _, m := range f.GetMetric() {
+				sums[f.GetName()] += int(m.GetCounter().GetValue())
+			}
+		}
+		if in, out := sums["coredns_dns_requests_total"], sums["coredns_dns_responses_total"]; in != i+1 || out != i+1 {
+			t.Fatalf("after %s: %d requests and %d responses, want %d", name, in, out, i+1)
+		}
+	}
+}

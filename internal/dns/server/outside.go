@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"encoding/binary"
+	"net/netip"
 	"time"
 
 	mdns "github.com/miekg/dns"
@@ -40,13 +41,12 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 	if a := route.Pool.Cached(question); a != nil {
 		out = complete(&r.q, out, a)
 		r.count.reply(r.zone, rcode(out))
-		r.s.logFailure(&r.q, a)
+		r.s.logFailure(&r.q, r.client, a)
 		return out
 	}
 	p := &pending{s: r.s, q: r.q, head: bytes.Clone(b[:r.q.end]), count: r.count, zone: r.zone, began: r.began,
-		complete: complete, send: r.later()}
-	tcp := r.q.limit == maxTCP && r.aliases == 0 // the target of an alias has this limit over UDP too
-	route.Pool.Ask(question, forward.Client{Addr: r.client, TCP: tcp}, p.deliver)
+		client: r.client, complete: complete, send: r.later()}
+	route.Pool.Ask(question, forward.Client{Addr: r.client, TCP: r.tcp, EDNS: r.q.edns}, p.deliver)
 	return out[:0]
 }
 
@@ -54,6 +54,7 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 type pending struct {
 	s        *Server
 	q        query
+	client   netip.Addr
 	head     []byte // its header and question
 	count    *counters
 	zone     int
@@ -66,13 +67,13 @@ func (p *pending) deliver(a *forward.Answer) {
 	reply := p.complete(&p.q, p.q.start(nil, p.head), a)
 	p.count.reply(p.zone, rcode(reply))
 	p.count.sent(p.zone, len(reply), time.Since(p.began))
-	p.s.logFailure(&p.q, a)
+	p.s.logFailure(&p.q, p.client, a)
 	p.send(reply)
 }
 
 // forwarded completes a reply with an upstream's answer.
 func forwarded(q *query, out []byte, a *forward.Answer) []byte {
-	flags := uint16(flagRA)
+	flags := flagRA | truncation(a.Partial)
 	if a.Authoritative {
 		flags |= flagAA
 	}
@@ -114,9 +115,16 @@ func (r *responder) chase(set *directive.Blocks, out, b []byte, a dns.Answer) []
 		if err != nil || a.Rcode != dns.RcodeSuccess && a.Rcode != dns.RcodeNXDomain {
 			found = nil // the CNAME alone, as with CoreDNS
 		}
-		return q.write(out, flagAA|flagRA, &directive.Reply{Answer: append(aliases.Answer, found...)})
+		return q.write(out, flagAA|flagRA|truncation(a.Partial), &directive.Reply{Answer: append(aliases.Answer, found...)})
 	}
 	return r.lookUp(route, a.Chase, out[:r.q.end], b, complete)
+}
+
+func truncation(partial bool) uint16 {
+	if partial {
+		return flagTC
+	}
+	return 0
 }
 
 func rcode(reply []byte) int { return int(reply[3] & 15) }

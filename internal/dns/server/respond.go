@@ -14,6 +14,7 @@ import (
 type responder struct {
 	s     *Server
 	count *counters
+	tcp   bool
 
 	// These belong to the present message, and are set by the caller of respond.
 	client netip.Addr
@@ -39,6 +40,7 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	}
 	out = q.start(out, b)
 	if q.rcode != 0 {
+		r.count.question(otherZone, q)
 		return r.finish(out, 0, q.rcode, 0, 0, 0)
 	}
 	if r.s.authority != nil {
@@ -76,10 +78,7 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	if a.Chase != "" {
 		return r.chase(set, out, b, a)
 	}
-	flags := recursion(set) | flagAA
-	if a.Truncated {
-		flags |= flagTC
-	}
+	flags := recursion(set) | flagAA | truncation(a.Truncated)
 	return r.finish(out, flags, int(a.Rcode), a.Answers, a.Authority, a.Extra)
 }
 
@@ -120,7 +119,11 @@ func (r *responder) directives(set *directive.Blocks, out, b []byte) (reply []by
 			return r.answerInstead(instead, out, b), true
 		}
 	}
-	switch block.Verdict(question) {
+	verdict := block.Verdict(question)
+	if verdict != directive.Allow {
+		r.count.question(otherZone, &r.q)
+	}
+	switch verdict {
 	case directive.Refuse:
 		return r.finish(out, 0, dns.RcodeRefused, 0, 0, 0), true
 	case directive.Filter:
@@ -135,6 +138,7 @@ func (r *responder) directives(set *directive.Blocks, out, b []byte) (reply []by
 	if answer == nil {
 		return nil, false
 	}
+	r.count.question(otherZone, &r.q)
 	block.LimitTTLs(question, answer)
 	if reply, ok := r.followTemplate(answer, out, b); ok {
 		return reply, true

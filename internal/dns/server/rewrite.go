@@ -40,7 +40,7 @@ func (r *responder) answerInstead(instead *directive.Rewritten, out, b []byte) [
 		return restored
 	}
 	inner := responder{s: r.s, count: r.count, client: r.client, began: r.began, turn: r.turn, rewritten: true,
-		block: r.block, aliases: r.aliases, later: func() func([]byte) {
+		tcp: r.tcp, block: r.block, aliases: r.aliases, later: func() func([]byte) {
 			send := r.later()
 			return func(reply []byte) { send(restore(reply)) }
 		}}

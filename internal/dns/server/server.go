@@ -12,7 +12,7 @@
 //	shuffle.go  gives the addresses in a reply a random order
 //	ports.go    serves the server blocks on other ports, to which forwards lead
 //	authority.go serves one zone to other machines, and nothing else
-//	errors.go   logs questions without an answer
+//	errors.go   logs queries without an answer, and those above a limit
 //	metrics.go  counts questions and replies
 //	collect.go  gives the metrics CoreDNS's names
 //	ask.go      is a client, for questions of our own
@@ -85,12 +85,12 @@ type Server struct {
 
 	authority Authority // if set, it answers in place of the table and the settings
 
-	settings atomic.Pointer[directive.Blocks]
-	forward  *forward.Forwarder
-	errors   errorLog
-	inner    innerServers
-	refused  atomic.Uint64 // questions of clients outside Config.Clients
-	accepted atomic.Uint64 // TCP connections
+	settings             atomic.Pointer[directive.Blocks]
+	forward              *forward.Forwarder
+	failures, rejections sampler // for the log
+	inner                innerServers
+	refused              atomic.Uint64 // questions of clients outside Config.Clients
+	accepted             atomic.Uint64 // TCP connections
 
 	countersMu sync.Mutex
 	counters   []*counters
@@ -110,13 +110,12 @@ func New(cfg Config) (*Server, error) {
 		}
 	}
 	s := &Server{cfg: cfg, log: cfg.Log}
-	s.errors.log = cfg.Log
 	var own []netip.AddrPort
 	for _, a := range cfg.Addrs {
 		own = append(own, netip.AddrPortFrom(a, cfg.Port))
 	}
 	s.forward = forward.New(forward.Config{Own: own, Netns: cfg.UpstreamNetns, Server: s.name(), Log: cfg.Log,
-		Cluster: cfg.Cluster, ClusterNetns: cfg.Netns, Caches: cfg.Own})
+		Cluster: cfg.Cluster, ClusterNetns: cfg.Netns})
 	s.settings.Store(&directive.Blocks{})
 	if err := s.Configure(cfg.Settings); err != nil {
 		return nil, fmt.Errorf("configure the DNS server: %w", err)

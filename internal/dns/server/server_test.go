@@ -88,7 +88,9 @@ func startServer(t testing.TB, cfg Config) (*Server, string) {
 		pc.Close()
 		l.Close()
 	}
-	cfg.Log = discard
+	if cfg.Log == nil {
+		cfg.Log = discard
+	}
 	s, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -16,15 +16,19 @@ import (
 func withCorefile(t *testing.T, text string) (*Server, string) {
 	t.Helper()
 	s, at := startServer(t, Config{Table: testTable(t, world())})
-	c, err := corefile.Parse(strings.NewReplacer("; ", "\n", "SELF", at).Replace(text), nil,
-		corefile.Host{Domain: testZone.Domain})
+	applyCorefile(t, s, strings.ReplaceAll(text, "SELF", at))
+	return s, at
+}
+
+func applyCorefile(t testing.TB, s *Server, text string) {
+	t.Helper()
+	c, err := corefile.Parse(strings.ReplaceAll(text, "; ", "\n"), nil, corefile.Host{Domain: testZone.Domain})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Configure(c.Server); err != nil {
 		t.Fatal(err)
 	}
-	return s, at
 }
 
 func TestAServerBlockMayForwardRewrittenNamesToTheClustersDNS(t *testing.T) {

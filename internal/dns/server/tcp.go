@@ -111,7 +111,7 @@ func (s *Server) serveConn(ctx context.Context, c net.Conn, client netip.Addr, c
 			<-interrupted // it must not change a later deadline
 		}
 	}()
-	r := responder{s: s, count: count, client: client, later: stream.later}
+	r := responder{s: s, count: count, tcp: true, client: client, later: stream.later}
 	in := bufio.NewReaderSize(c, 2+tcpMaxQuery)
 	var out []byte
 	for {

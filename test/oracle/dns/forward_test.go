@@ -226,3 +226,35 @@ func TestForwardAndCacheWorkAsInCoreDNS(t *testing.T) {
 		})
 	}
 }
+
+// The client sends no EDNS, and repeats a truncated query over TCP, as glibc does.
+func TestPoorUpstreamsGiveTheRecordsThatTheyGiveThroughCoreDNS(t *testing.T) {
+	for what, upstream := range map[string]struct{ udp, tcp mdns.HandlerFunc }{
+		"drops EDNS":    {udp: dnstest.WithoutEDNS(dnstest.Silent)},
+		"rejects EDNS":  {udp: dnstest.WithoutEDNS(dnstest.BareHeader(mdns.RcodeFormatError))},
+		"has no TCP":    {udp: dnstest.Partial},
+		"cuts a record": {dnstest.CutOff(165), dnstest.Long},
+		"ignores sizes": {dnstest.Long, dnstest.Long},
+	} {
+		t.Run(what, func(t *testing.T) {
+			udp, tcp := dnstest.BothFree(t)
+			dnstest.Serve(t, &mdns.Server{PacketConn: udp, Handler: upstream.udp})
+			if upstream.tcp == nil {
+				tcp.Close()
+			} else {
+				dnstest.Serve(t, &mdns.Server{Listener: tcp, Handler: upstream.tcp})
+			}
+			ask := func(start func(*testing.T, string) string) string {
+				at, q := start(t, ". {\n forward . "+udp.LocalAddr().String()+"\n}"), dnstest.Question("a.example.", mdns.TypeA)
+				m := dnstest.Exchange(t, "udp", at, q)
+				if m.Truncated && upstream.tcp != nil {
+					m = dnstest.Exchange(t, "tcp", at, q)
+				}
+				return fmt.Sprint(brief(m), ", TC: ", m.Truncated)
+			}
+			if got, want := ask(startForwarder), ask(startCoreDNS); got != want || !strings.Contains(got, "192.0.2.1") {
+				t.Errorf("minato: %s\nCoreDNS: %s", got, want)
+			}
+		})
+	}
+}

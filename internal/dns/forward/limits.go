@@ -1,0 +1,88 @@
+package forward
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+
+	"github.com/miekg/dns"
+)
+
+// Each Rule has limits of its own, so that a dead zone costs the others nothing.
+const (
+	maxLookups = 1000   // different queries in progress, unless the Rule has MaxConcurrent
+	maxWaiters = 10_000 // clients' queries that wait for them
+
+	// clientShare lets a client have this many waiting queries for each free place. One client can fill four fifths of
+	// a limit in a burst, and several flooding ones still leave room.
+	clientShare = 4
+)
+
+// usage is what a Pool has in progress. Forwarder.mu guards it.
+type usage struct {
+	lookups int
+	waiters int
+	clients map[netip.Addr]int // waiters of each client
+}
+
+func (u *usage) addWaiters(client netip.Addr, n int) {
+	u.waiters += n
+	u.clients[client] += n
+	if u.clients[client] == 0 {
+		delete(u.clients, client)
+	}
+}
+
+func (p *Pool) maxLookups() int { return cmp.Or(p.rule.MaxConcurrent, maxLookups) }
+
+// maxSockets limits the number of open sockets: one for each lookup, and as many for second attempts.
+func (p *Pool) maxSockets() int64 { return 2 * int64(p.maxLookups()) }
+
+// admit returns the rejection of a query, or nil if there is room for it. Forwarder.mu is held.
+func (p *Pool) admit(client netip.Addr, newLookup bool) *Answer {
+	limit, free := maxWaiters, maxWaiters-p.usage.waiters
+	if free <= 0 {
+		return p.reject(dns.RcodeServerFailure, fmt.Sprintf("%d waiting queries", limit))
+	}
+	if left := p.maxLookups() - p.usage.lookups; newLookup && left < free {
+		limit, free = p.maxLookups(), left
+	}
+	switch {
+	case free <= 0:
+		return p.rejectLookup()
+	case p.usage.clients[client] >= clientShare*free && !client.IsLoopback(): // loopback asks for all clients
+		return p.reject(dns.RcodeServerFailure, fmt.Sprintf("one client's share of %d concurrent queries", limit))
+	}
+	return nil
+}
+
+// rejectLookup answers REFUSED above the limit of a Corefile, as CoreDNS does.
+func (p *Pool) rejectLookup() *Answer {
+	if p.rule.MaxConcurrent > 0 {
+		return p.reject(dns.RcodeRefused, fmt.Sprintf("max_concurrent %d", p.rule.MaxConcurrent))
+	}
+	return p.reject(dns.RcodeServerFailure, fmt.Sprintf("max_concurrent %d (the default)", maxLookups))
+}
+
+func (p *Pool) reject(rcode int, limit string) *Answer {
+	p.f.metrics.rejected.Inc()
+	return &Answer{Rcode: rcode, Limit: limit + " in the forward for " + p.rule.String()}
+}
+
+// enter counts a lookup that an earlier Rule passes on to p, if the limit of p allows it.
+func (f *Forwarder) enter(p *Pool) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if p.usage.lookups >= p.maxLookups() {
+		return false
+	}
+	p.usage.lookups++
+	return true
+}
+
+// leave undoes enter.
+func (f *Forwarder) leave(p *Pool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p.usage.lookups--
+}

@@ -1,0 +1,55 @@
+package server
+
+import (
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+
+	mdns "github.com/miekg/dns"
+
+	"minato/test/dnstest"
+)
+
+// recordedLog keeps the lines that a server logs.
+type recordedLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *recordedLog) Write(line []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(line)
+}
+
+func (l *recordedLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+func logging(t *testing.T, corefile string) (at string, log *recordedLog) {
+	t.Helper()
+	log = new(recordedLog)
+	s, at := startServer(t, Config{Table: testTable(t, world()), Log: slog.New(slog.NewTextHandler(log, nil))})
+	applyCorefile(t, s, corefile)
+	return at, log
+}
+
+func TestARejectionNamesItsLimit(t *testing.T) {
+	at, log := logging(t, "corp {; errors; forward . "+dnstest.Start(t, dnstest.Silent).Addr.String()+
+		" {; max_concurrent 1; read_timeout 1h; }; }")
+	c, err := mdns.Dial("udp", at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for _, name := range []string{"a.corp.", "b.corp."} {
+		if err := c.WriteMsg(dnstest.Question(name, mdns.TypeA)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const want = `limit="max_concurrent 1 in the forward for corp" client=127.0.0.1 name=b.corp.`
+	dnstest.Await(t, want, func() bool { return strings.Contains(log.String(), want) })
+}
