@@ -112,7 +112,7 @@ func relocate(records []byte, shorter uint16) {
 
 // AppendANY appends the one small record with which questions of type ANY are answered (RFC 8482, 4.2).
 func AppendANY(msg []byte) []byte {
-	return append(appendHeader(msg, questionPtr, TypeHINFO, defaultTTL, 9), "\x07RFC8482\x00"...)
+	return append(appendHeader(msg, questionPtr, TypeHINFO, DefaultTTL, 9), "\x07RFC8482\x00"...)
 }
 
 // implied reports whether a name exists without an entry. These are the apexes, and the upper part of a reverse zone.

@@ -37,7 +37,7 @@ type Options struct {
 }
 
 const (
-	defaultTTL = 5 // seconds, CoreDNS's default; nothing of ours caches the own zone, so it bounds what clients keep
+	DefaultTTL = 5 // seconds, CoreDNS's default; nothing of ours caches the own zone, so it bounds what clients keep
 	maxSOATTL  = 5 // of what does not exist: a longer one hides new pods of a StatefulSet (kubernetes#92559)
 )
 
@@ -46,7 +46,7 @@ func (o *Options) ttl() uint32 {
 	case o.TTL < 0:
 		return 0
 	case o.TTL == 0:
-		return defaultTTL
+		return DefaultTTL
 	}
 	return uint32(o.TTL)
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // DNSConfig is the user's DNS configuration, as written. Package corefile parses it.
@@ -16,10 +17,17 @@ type DNSConfig struct {
 
 // DNSProblem is a part of a DNSConfig that is not in force.
 type DNSProblem struct {
-	File    string // "Corefile", or a name from Custom
-	Text    string // includes the line number
-	Invalid bool   // the whole configuration is unusable
+	File    string  // "Corefile", or a name from Custom
+	Text    string  // includes the line number
+	Invalid bool    // the whole configuration is unusable
+	Code    DNSCode // may be empty
+	Advice  string  // may be empty
 }
+
+// DNSCode names a kind of DNSProblem. Package corefile lists them.
+type DNSCode string
+
+func (p DNSProblem) String() string { return strings.TrimSuffix(p.Text+"; "+p.Advice, "; ") }
 
 // Equal reports whether both have the same content; either may be nil.
 func (c *DNSConfig) Equal(o *DNSConfig) bool {

@@ -37,7 +37,7 @@ func (w DNSConfigWriter) Run(ctx context.Context) error {
 func (w DNSConfigWriter) problems(c *model.DNSConfig) events.ByObject {
 	all := events.ByObject{}
 	for _, p := range w.Check(c) {
-		reason, text := "NotSupported", p.Text
+		reason, text := "NotSupported", p.String()
 		if p.Invalid {
 			reason, text = "InvalidCorefile", p.Text+". The earlier DNS settings stay in force"
 		}

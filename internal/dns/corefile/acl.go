@@ -10,41 +10,82 @@ import (
 	"minato/internal/dns/directive"
 )
 
-var actions = map[string]directive.Action{"allow": directive.Allow, "block": directive.Refuse,
-	"filter": directive.Filter, "drop": directive.Drop}
+var aclPlugin = plugin{name: "acl", read: (*reader).acl, takesZones: true,
+	doc: "`allow`, `block`, `filter`, `drop`, with zones, `type` and `net`; also for the cluster's names. Replies " +
+		"have no extended error, and there are no metrics of `acl`"}
+
+var aclActions = map[string]directive.Action{"allow": nil, "block": &directive.Denial{Rcode: mdns.RcodeRefused},
+	"filter": &directive.Denial{Rcode: mdns.RcodeSuccess}, "drop": &directive.Denial{Drop: true}}
+
+// acls are those of a server block. The first policy that matches counts.
+type acls []acl
+
+// acl says which clients may ask about the names in some zones.
+type acl struct {
+	Zones    directive.Zones
+	Policies []policy
+}
+
+// policy is a line of an acl.
+type policy struct {
+	Action  directive.Action
+	Types   []uint16       // empty: all
+	Clients []netip.Prefix // empty: all
+}
+
+// Compile is for directive.Plugin.
+func (all acls) Compile() (directive.Handler, error) { return all.verdict, nil }
+
+func (all acls) verdict(q *directive.Question) directive.Action {
+	client := q.Client.WithZone("").Unmap()
+	has := func(p netip.Prefix) bool { return p.Contains(client) }
+	for _, a := range all {
+		if !a.Zones.Has(q.Name.Wire()) {
+			continue
+		}
+		for _, p := range a.Policies {
+			if (len(p.Types) == 0 || slices.Contains(p.Types, q.Type)) &&
+				(len(p.Clients) == 0 || slices.ContainsFunc(p.Clients, has)) {
+				return p.Action
+			}
+		}
+	}
+	return nil
+}
 
 // acl reads which clients may ask.
 func (r *reader) acl(l *line) error {
-	server := r.current()
+	var a acl
+	zones, err := r.origins(l, l.words[1:])
+	policies := l.block
 	if v := l.variable(); v != "" {
 		r.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", v)
-		closed := directive.ACL{Zones: []string{"."}, Policies: []directive.Policy{{Action: directive.Refuse}}}
-		if zones, err := r.origins(l, l.words[1:]); err == nil && (&line{words: l.words}).variable() == "" {
-			closed.Zones = zones
+		policies = []*line{{words: []string{"block"}}}
+		if err != nil || (&line{words: l.words}).variable() != "" {
+			zones = []string{"."}
 		}
-		server.ACLs = append(server.ACLs, closed)
-		return nil
-	}
-	zones, err := r.origins(l, l.words[1:])
-	if err != nil {
+	} else if err != nil {
 		return err
 	}
-	acl := directive.ACL{Zones: zones}
-	for _, s := range l.block {
+	if a.Zones, err = directive.ParseZones(zones); err != nil {
+		return l.errorf("acl: %v", err)
+	}
+	for _, s := range policies {
 		p, err := aclPolicy(s)
 		if err != nil {
 			return err
 		}
-		acl.Policies = append(acl.Policies, p)
+		a.Policies = append(a.Policies, p)
 	}
-	server.ACLs = append(server.ACLs, acl)
+	all := configOf(r, "acl", new(acls))
+	*all = append(*all, a)
 	return nil
 }
 
 // aclPolicy reads "ACTION [type QTYPE...] [net SOURCE...]".
-func aclPolicy(s *line) (p directive.Policy, err error) {
+func aclPolicy(s *line) (p policy, err error) {
 	var ok bool
-	if p.Action, ok = actions[strings.ToLower(s.words[0])]; !ok {
+	if p.Action, ok = aclActions[strings.ToLower(s.words[0])]; !ok {
 		return p, s.errorf("acl: %q is not allow, block, filter or drop", s.words[0])
 	}
 	isSection := func(w string) bool { return strings.EqualFold(w, "type") || strings.EqualFold(w, "net") }

@@ -97,7 +97,7 @@ func (a *Applier) apply(d *model.DNSConfig) error {
 		}
 	}
 	for _, w := range c.Warnings {
-		a.Log.Warn("dns: a part of the Corefile has no effect", "reason", w.Text)
+		a.Log.Warn("dns: a part of the Corefile has no effect", "reason", w.String())
 	}
 	if err := a.Server.Configure(c.Server); err != nil {
 		return err

@@ -1,7 +1,6 @@
 package corefile
 
 import (
-	"cmp"
 	"math"
 	"strconv"
 	"strings"
@@ -9,6 +8,9 @@ import (
 
 	"minato/internal/dns/forward"
 )
+
+var cachePlugin = plugin{name: "cache", read: (*reader).cache, repetition: overriding, takesZones: true,
+	doc: "all options; the capacity of `success` and `denial` has no effect. See [The cache](#the-cache)"}
 
 // maxFailureLifetime is how long a failure may be remembered (RFC 2308, 7).
 const maxFailureLifetime = 5 * time.Minute
@@ -20,32 +22,6 @@ func (r *reader) caching() *forward.Caching {
 		server.Cache = new(forward.Caching)
 	}
 	return server.Cache
-}
-
-// limitClusterTTL applies the cache of a server block to the TTL of the cluster's names. They are never cached, but
-// clients get the TTL that CoreDNS's cache would give them.
-func (r *reader) limitClusterTTL(block *line) {
-	const defaultTTL = 5
-	c, o := r.caching(), &r.c.Cluster
-	ttl := max(cmp.Or(o.TTL, defaultTTL), 0)
-	for _, zone := range r.current().Cluster {
-		if isReverse(zone) {
-			continue
-		} else if zone == "." {
-			zone = r.host.Domain
-		}
-		limited := ttl
-		if c.Covers(zone + ".") {
-			limited = int(c.Success.Limit(time.Duration(ttl)*time.Second) / time.Second)
-		}
-		if limited != ttl {
-			o.TTL = cmp.Or(limited, -1)
-		}
-		if r.domainTTL != nil && *r.domainTTL != limited && len(o.Domains) > 0 {
-			r.note(block, "ttl and cache give the zones of kubernetes different TTLs, but minato uses one for all of them")
-		}
-		r.domainTTL = &limited
-	}
 }
 
 // cache reads "cache [TTL] [ZONES]" and its options, for the server block being read.

@@ -1,10 +1,10 @@
 // Package corefile turns the ConfigMaps coredns and coredns-custom of kube-system into the settings of a node's DNS
 // server, so that stub domains, hosts and rewrites made for CoreDNS go on working.
 //
-// It supports a part of CoreDNS's directives (docs/reference/dns.md lists them) and warns about every other one. A text
-// that cannot be read is an error, and the earlier settings stay in force.
+// plugins.go lists the plugins, and each has a file with its parser and its handler. Any other directive causes a
+// warning. A text that cannot be read is an error, and the earlier settings stay in force.
 //
-// It watches nothing (package source does) and answers no questions (package server does).
+// It watches nothing (package source does) and sends no messages (package server does).
 package corefile
 
 import (
@@ -25,6 +25,8 @@ type Host struct {
 	Resolvers forward.Rule // for /etc/resolv.conf
 	NoPods    bool         // nobody knows the pods, so "pods verified" finds none
 	Pod       bool         // the server has a pod of its own, so the Corefile can choose its HTTP ports
+	// CoreDNSHas reports whether the pod of CoreDNS may have a file that the ConfigMaps lack. nil: it has none.
+	CoreDNSHas func(path string) bool
 }
 
 // Config is what a Corefile says.
@@ -54,6 +56,9 @@ import *.server
 func Parse(text string, custom map[string]string, host Host) (*Config, error) {
 	r := &reader{host: host, files: custom, warned: map[model.DNSProblem]bool{}, builtin: text == "" && len(custom) > 0}
 	r.host.Domain = strings.ToLower(strings.Trim(host.Domain, "."))
+	if host.CoreDNSHas == nil {
+		r.host.CoreDNSHas = func(string) bool { return false }
+	}
 	r.c.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
 	if r.builtin {
 		text, r.c.Cluster.Pods = builtin, dns.PodsInsecure
@@ -92,28 +97,15 @@ type reader struct {
 	c            Config            // Server has the settings of the port being read
 	work         int               // words read so far
 
-	servers map[string]int // index in c.Server.Servers, by zone
-	block   []string       // the zones of the server block being read
-	zone    string         // one of them
+	servers map[string]int               // index in c.Server.Servers, by zone
+	steps   map[stepKey]directive.Plugin // those in c.Server.Steps
+	block   []string                     // the zones of the server block being read
+	zone    string                       // one of them
 
 	once       map[string]bool // directives of this server block so far
 	kubeOption *string         // the options of the first kubernetes directive
-	domainTTL  *int            // the TTL that CoreDNS gives the last domain so far
+	clusterTTL *int            // the lowest so far
 	warned     map[model.DNSProblem]bool
-}
-
-// warn reports a part of the Corefile that has no effect, or not the one that it has with CoreDNS.
-func (r *reader) warn(l *line, format string, v ...any) { r.report(&r.c.Warnings, l, format, v...) }
-
-// note reports a part of the Corefile that works as it was meant, but would not with CoreDNS.
-func (r *reader) note(l *line, format string, v ...any) { r.report(&r.c.Notes, l, format, v...) }
-
-// report adds a problem once: a server block is read again for each of its zones.
-func (r *reader) report(to *[]model.DNSProblem, l *line, format string, v ...any) {
-	p := model.DNSProblem{File: l.file, Text: l.errorf(format, v...).Error()}
-	if !r.warned[p] && (!r.builtin || l.file != caddytree.Main) {
-		*to, r.warned[p] = append(*to, p), true
-	}
 }
 
 // maxWork limits the words of all server blocks, each counted once for each of its zones. Together with the limit on
@@ -127,11 +119,10 @@ const (
 
 // server reads one server block, for each of its zones.
 func (r *reader) server(b serverBlock) error {
-	if i := slices.IndexFunc(b.block, func(l *line) bool { return l.words[0] == "view" }); i >= 0 {
-		r.warn(b.block[i], "minato cannot evaluate a view, so the server block %s serves nobody", strings.Join(b.words, " "))
-		return nil
-	}
 	r.block = b.zones
+	if i := slices.IndexFunc(b.block, func(l *line) bool { return l.words[0] == viewPlugin.name }); i >= 0 {
+		return viewPlugin.read(r, b.block[i])
+	}
 	directives := r.usable(b.block, "")
 	size := max(b.size(), len(directives)*workOfDirective)
 	for _, r.zone = range r.block {
@@ -152,7 +143,7 @@ func (r *reader) server(b serverBlock) error {
 				return err
 			}
 		}
-		r.limitClusterTTL(b.line)
+		r.shareTTL(b.line)
 	}
 	return nil
 }
@@ -175,35 +166,4 @@ func (r *reader) origins(l *line, words []string) ([]string, error) {
 		return r.block, r.spend(l, len(r.block))
 	}
 	return l.zones(words)
-}
-
-// inherent are the directives that need no work.
-var inherent = []string{"health", "ready", "prometheus", "loop", "reload", "any", "bufsize", "multisocket", "shed"}
-
-func (r *reader) directive(l *line) error {
-	read := map[string]func(*line) error{
-		"forward": r.forward, "errors": r.errors, "template": r.template, "hosts": r.hosts, "rewrite": r.rewrite,
-		"acl": r.acl, "kubernetes": r.kubernetes, "log": r.log, "cache": r.cache, "loadbalance": r.loadbalance,
-	}
-	name := l.words[0]
-	if slices.Contains([]string{"kubernetes", "cache"}, name) {
-		if r.once[name] {
-			r.warn(l,
-				"this server block already has a %s: minato uses the options of the last one, but CoreDNS refuses such a Corefile",
-				name)
-		}
-	} else if r.once[name] && slices.Contains([]string{"hosts", "errors", "ready", "loop", "prometheus"}, name) {
-		r.note(l, "this server block already has a %s: minato accepts both, but CoreDNS refuses such a Corefile", name)
-	}
-	r.once[name] = true
-	switch f := read[name]; {
-	case f != nil:
-		return f(l)
-	case r.host.Pod && defaultAddresses[name] != "":
-		return r.httpAddress(l)
-	case slices.Contains(inherent, name):
-		return r.inherent(l)
-	}
-	r.warn(l, "directive %q is not supported, so it has no effect", name)
-	return nil
 }

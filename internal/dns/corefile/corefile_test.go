@@ -18,8 +18,8 @@ import (
 )
 
 // values compares addresses as such. The fields that it leaves out are tested by their answers.
-var values = cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}),
-	cmpopts.IgnoreFields(directive.Settings{}, "Servers"), cmpopts.IgnoreFields(directive.Hosts{}, "Order"),
+var values = cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{}),
+	cmpopts.IgnoreFields(directive.Settings{}, "Servers"), cmpopts.IgnoreFields(Hosts{}, "Order"),
 	cmpopts.IgnoreFields(Config{}, "Notes")}
 
 var discard = slog.New(slog.DiscardHandler)
@@ -67,6 +67,8 @@ func TestTheCorefileOfKubeadm(t *testing.T) {
 		Server: directive.Settings{
 			Forward: []forward.Rule{{Server: ".", Zone: ".", ResolvConf: "/host/resolv.conf", MaxConcurrent: 1000,
 				Cache: caching(30, 30, "cluster.local")}},
+			Steps: []directive.Step{{Server: ".", Name: "kubernetes", Plugin: &clusterZones{Primary: "cluster.local", TTL: 30,
+				Zones: []string{"cluster.local", "in-addr.arpa", "ip6.arpa"}, Fallthrough: []string{"in-addr.arpa", "ip6.arpa"}}}},
 			LogErrors: true,
 		},
 	}
@@ -139,7 +141,7 @@ corp.example:53 corp.test {
 }
 `, nil)
 	addr, port := netip.MustParseAddr, netip.MustParseAddrPort
-	regex := func(s string) directive.Match { return directive.Match{Kind: directive.MatchRegex, Text: s} }
+	regex := func(s string) Match { return Match{Kind: MatchRegex, Text: s} }
 	stub := caching(30, 30)
 	stub.Zones = []string{"corp.example", "corp.test"}
 	want := &Config{
@@ -158,32 +160,36 @@ corp.example:53 corp.test {
 				{Server: "corp.test", Zone: ".", Upstreams: []netip.AddrPort{port("192.0.2.53:53")},
 					Cache: stub},
 			},
-			Hosts: []directive.Hosts{{Server: ".", TTL: 60, Fallthrough: []string{"."}, Addrs: map[string][]netip.Addr{
-				"db.internal": {addr("192.0.2.7"), addr("2001:db8::7")}, "db": {addr("192.0.2.7")},
-			}}},
-			Rewrites: []directive.Rewrite{
-				{Server: ".", Match: directive.Match{Text: "shop.example.com"}, To: "web.default.svc.cluster.local"},
-				{Server: ".", Match: directive.Match{Kind: directive.MatchSuffix, Text: ".a.example"}, To: ".b.example", Auto: true},
-				{Server: ".", Match: directive.Match{Kind: directive.MatchPrefix, Text: "x-."}, To: "y-."},
-				{Server: ".", Match: directive.Match{Kind: directive.MatchSubstring, Text: "foo."}, To: "bar.", Continue: true},
-				{Server: ".", Field: directive.RewriteType, From: "ANY", To: "HINFO"},
-				{Server: ".", Match: regex(`(.*)\.stage\.example`), To: "{1}.default.svc.cluster.local",
-					Answers: []directive.AnswerRewrite{
-						{Match: regex(`(.*)\.default\.svc\.cluster\.local`), To: "{1}.stage.example"},
-						{Value: true, Match: regex(`(.*)\.v`), To: "{1}.w"},
-					}},
-				{Server: ".", Match: regex("a"), To: "b", Answers: []directive.AnswerRewrite{{Match: regex("b"), To: "a"}}},
-				{Server: ".", Field: directive.RewriteTTL, Match: directive.Match{Text: "slow.example"}, TTL: [2]int{30, 600}},
-				{Server: ".", Field: directive.RewriteTTL, Match: directive.Match{Text: "fast.example"}, TTL: [2]int{5, 5}},
-				{Server: ".", Field: directive.RewriteRcode, Match: directive.Match{Kind: directive.MatchSuffix, Text: ".quiet.example"},
-					From: "NXDOMAIN", To: "NOERROR"},
+			Steps: []directive.Step{
+				{Server: ".", Name: "log", Plugin: &logRules{{Zones: directive.Zones{"\x00"}}}},
+				{Server: ".", Name: "rewrite", Plugin: &Rewrites{
+					{Match: Match{Text: "shop.example.com"}, To: "web.default.svc.cluster.local"},
+					{Match: Match{Kind: MatchSuffix, Text: ".a.example"}, To: ".b.example", Auto: true},
+					{Match: Match{Kind: MatchPrefix, Text: "x-."}, To: "y-."},
+					{Match: Match{Kind: MatchSubstring, Text: "foo."}, To: "bar.", Continue: true},
+					{Field: RewriteType, From: "ANY", To: "HINFO"},
+					{Match: regex(`(.*)\.stage\.example`), To: "{1}.default.svc.cluster.local",
+						Answers: []AnswerRewrite{
+							{Match: regex(`(.*)\.default\.svc\.cluster\.local`), To: "{1}.stage.example"},
+							{Value: true, Match: regex(`(.*)\.v`), To: "{1}.w"},
+						}},
+					{Match: regex("a"), To: "b", Answers: []AnswerRewrite{{Match: regex("b"), To: "a"}}},
+					{Field: RewriteTTL, Match: Match{Text: "slow.example"}, TTL: [2]int{30, 600}},
+					{Field: RewriteTTL, Match: Match{Text: "fast.example"}, TTL: [2]int{5, 5}},
+					{Field: RewriteRcode, Match: Match{Kind: MatchSuffix, Text: ".quiet.example"},
+						From: "NXDOMAIN", To: "NOERROR"},
+				}},
+				{Server: ".", Name: "template", Plugin: &Templates{
+					{Zones: []string{"stage.example"}, Type: "A", Match: []string{`^ip-(?P<a>[0-9]*)\.stage\.example\.$`},
+						Answers: []string{`{{ .Name }} 60 IN TXT "{{ .Group.a }}"`}, Rcode: "NOERROR", Fallthrough: []string{"."}},
+					{Zones: []string{"."}, Type: "AAAA", Rcode: "NXDOMAIN"},
+				}},
+				{Server: ".", Name: "hosts", Plugin: &HostsLists{{TTL: 60, Fallthrough: []string{"."}, Addrs: map[string][]netip.Addr{
+					"db.internal": {addr("192.0.2.7"), addr("2001:db8::7")}, "db": {addr("192.0.2.7")},
+				}}}},
+				{Server: ".", Name: "kubernetes", Plugin: &clusterZones{Zones: []string{"cluster.local"}, Primary: "cluster.local"}},
 			},
-			Templates: []directive.Template{
-				{Server: ".", Zones: []string{"stage.example"}, Type: "A", Match: []string{`^ip-(?P<a>[0-9]*)\.stage\.example\.$`},
-					Answers: []string{`{{ .Name }} 60 IN TXT "{{ .Group.a }}"`}, Rcode: "NOERROR", Fallthrough: []string{"."}},
-				{Server: ".", Zones: []string{"."}, Type: "AAAA", Rcode: "NXDOMAIN"},
-			},
-			LogQuestions: true, LogErrors: true,
+			LogErrors: true,
 		},
 	}
 	if diff := cmp.Diff(want, c, values); diff != "" {
@@ -202,7 +208,7 @@ func TestFilesOfCorednsCustom(t *testing.T) {
 		"without import": ". {\n  import /etc/coredns/custom/*.override\n  forward . 192.0.2.1\n}\n",
 	} {
 		c := parse(t, text, custom)
-		if len(c.Server.Forward) != 2 || c.Server.Forward[1].Server != "corp.example" || !c.Server.LogQuestions ||
+		if len(c.Server.Forward) != 2 || c.Server.Forward[1].Server != "corp.example" || c.Server.Steps[0].Name != "log" ||
 			len(c.Warnings) > 0 {
 			t.Errorf("%s: %+v", name, c)
 		}
@@ -226,9 +232,19 @@ func TestFilesAndSnippetsOfTheConfigMaps(t *testing.T) {
 	addr := netip.MustParseAddr
 	want := map[string][]netip.Addr{"node1": {addr("192.0.2.7")}, "node2": {addr("192.0.2.8")}, "two": {addr("192.0.2.8")},
 		"inline": {addr("192.0.2.9")}}
-	if diff := cmp.Diff(want, c.Server.Hosts[0].Addrs, values); diff != "" || !c.Server.LogErrors || len(c.Warnings) > 0 {
+	if diff := cmp.Diff(want, hostsIn(c)["."][0].Addrs, values); diff != "" || !c.Server.LogErrors || len(c.Warnings) > 0 {
 		t.Errorf("%s\n%+v", diff, c)
 	}
+}
+
+func hostsIn(c *Config) map[string]HostsLists {
+	byServer := map[string]HostsLists{}
+	for _, step := range c.Server.Steps {
+		if lists, ok := step.Plugin.(*HostsLists); ok {
+			byServer[step.Server] = *lists
+		}
+	}
+	return byServer
 }
 
 // k3s ships the first list, and people add theirs in coredns-custom.
@@ -256,15 +272,15 @@ example.com example.net {
 		"own.override": "hosts {\n 192.0.2.7 node1\n 192.0.2.8 node1 other\n}\n", "more": "192.0.2.12 a.example.org\n"})
 	addr := netip.MustParseAddr
 	com := map[string][]netip.Addr{"www.example.com": {addr("192.0.2.10")}, "www.example.net": {addr("192.0.2.10")}}
-	want := []directive.Hosts{
-		{Server: ".", TTL: 60, Fallthrough: []string{"."},
+	want := map[string]HostsLists{
+		".": {{TTL: 60, Fallthrough: []string{"."},
 			Addrs: map[string][]netip.Addr{"node1": {addr("192.0.2.7"), addr("192.0.2.8")}, "other": {addr("192.0.2.8")}}},
-		{Server: ".", Zones: []string{"example.org"}, TTL: 3600,
-			Addrs: map[string][]netip.Addr{"www.example.org": {addr("192.0.2.11")}, "a.example.org": {addr("192.0.2.12")}}},
-		{Server: "example.com", Zones: []string{"example.com", "example.net"}, TTL: 3600, Addrs: com, NoReverse: true},
-		{Server: "example.net", Zones: []string{"example.com", "example.net"}, TTL: 3600, Addrs: com, NoReverse: true},
+			{Zones: []string{"example.org"}, TTL: 3600,
+				Addrs: map[string][]netip.Addr{"www.example.org": {addr("192.0.2.11")}, "a.example.org": {addr("192.0.2.12")}}}},
+		"example.com": {{Zones: []string{"example.com", "example.net"}, TTL: 3600, Addrs: com, NoReverse: true}},
+		"example.net": {{Zones: []string{"example.com", "example.net"}, TTL: 3600, Addrs: com, NoReverse: true}},
 	}
-	if diff := cmp.Diff(want, c.Server.Hosts, values); diff != "" || len(c.Warnings) > 0 {
+	if diff := cmp.Diff(want, hostsIn(c), values); diff != "" || len(c.Warnings) > 0 {
 		t.Errorf("%s\nwarnings %+v", diff, c.Warnings)
 	}
 }

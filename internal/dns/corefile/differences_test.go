@@ -28,13 +28,13 @@ func TestEachDifferenceFromCoreDNSIsAProblem(t *testing.T) {
 		{root("import extra"), "", "import extra has no effect"},
 		{root("whoami"), "", `"whoami" is not supported`},
 		{root("bufsize 512"), "", "bufsize 512 has no effect"},
-		{root("log example.org"), "", "names, formats and classes of log"},
+		{root("log {\n class errors\n}"), "", `class "errors" is not success`},
 		{root("template IN A {\n expr false\n}"), "", "this template answers nobody"},
 		{root("template IN A {\n answer \"{{ .Question.Name }} A 192.0.2.1\"\n}"), "", "the field .Question"},
 		{root("rewrite name suffix .a .b"), "", "`answer auto`"},
 		{root("") + "a.example:5301 {\n errors\n}", "", "has no effect on port 5301"},
 		{root("") + "tls://. {\n errors\n}", "", "only plain DNS is served"},
-		{root("") + "cluster.local {\n kubernetes {\n ttl 9\n }\n}", "", "an earlier kubernetes has other options"},
+		{root("") + "cluster.local {\n kubernetes {\n noendpoints\n }\n}", "", "an earlier kubernetes has other options"},
 		{". {\n errors\n}", "", "no kubernetes directive has cluster.local"},
 		{root(""), "a.override", "a.override, line 1: this file has no effect"},
 		{root("# see *.server"), "a.server", "a.server, line 1: the Corefile has no import for this file"},
@@ -53,7 +53,7 @@ func TestEachDifferenceFromCoreDNSIsAProblem(t *testing.T) {
 func TestCorednsCustomWorksWithoutACorefile(t *testing.T) {
 	c := parse(t, "", map[string]string{"a.server": "corp.example {\n forward . 192.0.2.2\n}", "b.override": "log"})
 	if f := c.Server.Forward; len(f) != 2 || f[0].ResolvConf == "" || f[1].Server != "corp.example" ||
-		!c.Server.LogQuestions || c.Cluster.Pods != dns.PodsInsecure || len(c.Warnings)+len(c.Notes) > 0 {
+		c.Server.Steps[0].Name != "log" || c.Cluster.Pods != dns.PodsInsecure || len(c.Warnings)+len(c.Notes) > 0 {
 		t.Errorf("got %+v", c)
 	}
 }

@@ -11,6 +11,23 @@ import (
 	"minato/internal/dns/forward"
 )
 
+var forwardPlugin = plugin{name: "forward", read: (*reader).forward,
+	doc: "addresses, `tls://ADDRESS` and `tls://ADDRESS%NAME`, `/etc/resolv.conf` (the host's), files of the " +
+		"ConfigMaps in that format; all options except `resolver` and `doh_method`. The files of `tls` are keys " +
+		"of the ConfigMaps. See [Upstreams](#upstreams). Not supported: `https://`, `quic://`, and names instead " +
+		"of addresses"}
+
+var proxyPlugin = plugin{name: "proxy", read: (*reader).proxy,
+	doc: "the predecessor of `forward`, without options"}
+
+func (r *reader) proxy(l *line) error {
+	if len(l.block) > 0 || r.forward(l) != nil { // its options and its kinds of upstreams were not those of forward
+		return r.unknown(l)
+	}
+	r.note(l, "proxy is obsolete: minato reads it as forward, but CoreDNS 1.5 and later refuse it")
+	return nil
+}
+
 // maxUpstreams limits the upstream servers of one forward. CoreDNS allows 15.
 const maxUpstreams = 100
 

@@ -20,7 +20,8 @@ var grammar = map[string][]string{
 	"N":    {"0", "5", "30", "3600"},
 	"server": {"kubernetes ZONE ZONE", "kubernetes", "forward ZONE TO TO", "cache N ZONE", "cache", "hosts",
 		"hosts db ZONE", "acl ZONE", "acl", "view v", "template IN A ZONE", "template ANY ANY", "log", "errors", "import s",
-		"import *.override", "rewrite name suffix ZONE ZONE answer auto", "rewrite stop", "rewrite ttl ZONE N", "bufsize N"},
+		"import *.override", "rewrite name suffix ZONE ZONE answer auto", "rewrite stop", "rewrite ttl ZONE N", "bufsize N",
+		"log ZONE {combined}", "file", "file db ZONE", "autopath", "autopath @kubernetes", "proxy ZONE TO"},
 	"kubernetes": {"pods verified", "ttl N", "fallthrough", "fallthrough ZONE", "namespaces a", "ignore empty_service"},
 	"forward": {"policy sequential", "except ZONE", "next NXDOMAIN", "failover SERVFAIL", "tls_servername a", "tls db",
 		"max_concurrent N", "health_check 1s", "force_tcp"},
@@ -115,10 +116,9 @@ func FuzzGrammar(f *testing.F) {
 			wire, _ := dns.ParseName(name)
 			q := directive.Question{Name: new(dns.Name), Type: mdns.TypeA}
 			q.Name.Parse([]byte(wire))
-			b := blocks.Of([]byte(wire))
-			b.Rewrite(q)
-			b.Verdict(q)
-			b.Answer(q) //nolint:errcheck // it must not panic
+			for _, link := range blocks.Of([]byte(wire)).Chain {
+				link.Handle(&q) // it must not panic
+			}
 		}
 		if slips {
 			return // a line break in quotation marks keeps its CR

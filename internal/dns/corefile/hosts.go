@@ -1,14 +1,24 @@
 package corefile
 
 import (
+	"fmt"
+	"maps"
 	"net/netip"
 	"path"
 	"slices"
 	"strings"
 
+	mdns "github.com/miekg/dns"
+
 	"minato/internal/dns"
 	"minato/internal/dns/directive"
+	"minato/internal/model"
 )
+
+var hostsPlugin = plugin{name: "hosts", read: (*reader).hosts, repetition: joined, takesZones: true,
+	doc: "lines in the block, also with `*.example.org`; a file that is a key of the ConfigMaps (`NodeHosts` of " +
+		"k3s); zones, `ttl`, `fallthrough`, `fallthrough_unsupported`, `no_reverse`. The first argument is always " +
+		"the file. Without one, only the block counts; CoreDNS also reads its pod's `/etc/hosts`"}
 
 // hosts reads names with their addresses. CoreDNS allows one list in a server block. minato joins several, so that a
 // list in coredns-custom works beside the one that a distribution ships.
@@ -21,11 +31,14 @@ func (r *reader) hosts(l *line) error {
 	if len(zones) == 0 && !slices.Contains(r.block, ".") {
 		zones = r.block // otherwise an address could get a name of another server block
 	}
+	if len(files) == 0 && r.host.CoreDNSHas(DefaultHosts) {
+		r.missingHosts(l, DefaultHosts)
+	}
 	h := r.hostsOf(zones)
 	for _, file := range files {
 		text, ok := r.files[path.Base(file)]
 		if !ok {
-			r.warn(l, "hosts: file %s is in none of the ConfigMaps, so only the lines in the block count", file)
+			r.missingHosts(l, file)
 			continue
 		}
 		if err := r.spend(l, len(text)/8); err != nil {
@@ -67,19 +80,33 @@ func (r *reader) hosts(l *line) error {
 	return nil
 }
 
+// DefaultHosts is the file that CoreDNS reads if hosts names none.
+const DefaultHosts = "/etc/hosts"
+
+// missingHosts reports a file that minato cannot read. People name one that does not exist, so that zones can follow.
+func (r *reader) missingHosts(l *line, file string) {
+	p := model.DNSProblem{Code: hostsFileMissing,
+		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count"}
+	if r.host.CoreDNSHas(file) {
+		p.Code, p.Advice = "", "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, "+
+			"and give hosts that file"
+	}
+	r.warnOf(l, p)
+}
+
 // hostsOf finds the list of this server block for zones, or adds one.
-func (r *reader) hostsOf(zones []string) *directive.Hosts {
-	all := &r.c.Server.Hosts
-	i := slices.IndexFunc(*all, func(h directive.Hosts) bool { return h.Server == r.zone && slices.Equal(h.Zones, zones) })
+func (r *reader) hostsOf(zones []string) *Hosts {
+	all := configOf(r, "hosts", new(HostsLists))
+	i := slices.IndexFunc(*all, func(h Hosts) bool { return slices.Equal(h.Zones, zones) })
 	if i < 0 {
 		i = len(*all)
-		*all = append(*all, directive.Hosts{Server: r.zone, Zones: zones, TTL: 3600, Addrs: map[string][]netip.Addr{}})
+		*all = append(*all, Hosts{Zones: zones, TTL: 3600, Addrs: map[string][]netip.Addr{}})
 	}
 	return &(*all)[i]
 }
 
 // addHosts adds the names of one line. It reports whether the words are an address followed by names.
-func addHosts(h *directive.Hosts, words []string) bool {
+func addHosts(h *Hosts, words []string) bool {
 	if len(words) < 2 {
 		return false
 	}
@@ -109,3 +136,128 @@ func addHosts(h *directive.Hosts, words []string) bool {
 
 // maxCompared is how many addresses of a name are searched for a duplicate, so that a long list takes little time.
 const maxCompared = 256
+
+// Hosts are names with addresses, as in /etc/hosts.
+type Hosts struct {
+	Zones []string // only names in these count; empty: all
+	Addrs map[string][]netip.Addr
+	Order []string // of the names in Addrs, for the names of an address; empty: alphabetical
+	TTL   int      // seconds
+	// zones in which names that are not here are looked up elsewhere; others get SERVFAIL, as with CoreDNS
+	Fallthrough []string
+	NoReverse   bool // no answers to questions for the name of an address
+	OnlyAddrs   bool // questions for types other than A, AAAA and PTR fall through, also for names that are here
+}
+
+// hosts is a compiled Hosts. Its names are in wire format.
+type hosts struct {
+	zones     directive.Zones
+	addrs     map[string][]netip.Addr
+	wild      map[string][]netip.Addr // addresses of all names directly below a name
+	names     map[string][]string     // of an address, by its reverse name
+	ttl       uint32
+	through   directive.Zones
+	onlyAddrs bool
+}
+
+// HostsLists are those of a server block. The first one with a name answers.
+type HostsLists []Hosts
+
+// Compile is for directive.Plugin.
+func (lists HostsLists) Compile() (_ directive.Handler, err error) {
+	all := make([]*hosts, len(lists))
+	for i, h := range lists {
+		if all[i], err = h.compile(); err != nil {
+			return nil, err
+		}
+	}
+	return func(q *directive.Question) directive.Action { return fromHosts(all, q) }, nil
+}
+
+// HostsEntries is the metric coredns_hosts_entries.
+func (lists HostsLists) HostsEntries() (n int) {
+	for _, h := range lists {
+		n += len(h.Addrs)
+	}
+	return n
+}
+
+func (h Hosts) compile() (out *hosts, err error) {
+	out = &hosts{addrs: map[string][]netip.Addr{}, wild: map[string][]netip.Addr{}, names: map[string][]string{},
+		ttl: uint32(h.TTL), onlyAddrs: h.OnlyAddrs}
+	if out.zones, err = directive.ParseZones(h.Zones); err != nil {
+		return nil, fmt.Errorf("hosts: %w", err)
+	}
+	if out.through, err = directive.ParseZones(h.Fallthrough); err != nil {
+		return nil, fmt.Errorf("hosts: fallthrough: %w", err)
+	}
+	if len(h.Order) == 0 {
+		h.Order = slices.Sorted(maps.Keys(h.Addrs))
+	}
+	for _, name := range h.Order {
+		addrs := h.Addrs[name]
+		wire, ok := dns.ParseName(name)
+		if !ok {
+			return nil, fmt.Errorf("hosts: %q is not a domain name", name)
+		}
+		if !out.covers([]byte(wire)) {
+			continue // as with CoreDNS, also for the name of an address
+		}
+		if parent, ok := strings.CutPrefix(wire, "\x01*"); ok {
+			out.wild[parent] = addrs
+			continue
+		}
+		out.addrs[wire] = addrs
+		for _, a := range addrs {
+			if !h.NoReverse {
+				reverse := dns.ReverseName(a)
+				out.names[reverse] = append(out.names[reverse], mdns.Fqdn(strings.ToLower(name)))
+			}
+		}
+	}
+	return out, nil
+}
+
+// covers reports whether the list is for names like this one.
+func (h *hosts) covers(name []byte) bool { return len(h.zones) == 0 || h.zones.Has(name) }
+
+// fromHosts answers from the first list with the name. It returns nil if the name must be looked up elsewhere.
+func fromHosts(all []*hosts, q *directive.Question) directive.Action {
+	wire, reverse := q.Name.Wire(), q.Type == mdns.TypePTR
+	responsible, through := false, reverse
+	for _, h := range all {
+		if !h.covers(wire) && !reverse {
+			continue
+		}
+		own, wild, names := h.addrs[string(wire)], h.wild[string(parent(wire))], h.names[string(wire)]
+		passed := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.through.Has(wire)
+		if reverse && names != nil || !reverse && !passed && (own != nil || wild != nil) {
+			return h.reply(q, own, wild, names)
+		}
+		responsible, through = true, through || h.through.Has(wire)
+	}
+	if !responsible || through {
+		return nil
+	}
+	return &directive.Reply{Rcode: mdns.RcodeServerFailure}
+}
+
+// parent is a wire name without its first label; empty for the root.
+func parent(wire []byte) []byte { return wire[1+int(wire[0]):] }
+
+// reply answers a question about a name with addresses of its own, those of a wildcard, and the names of an address. A
+// wildcard counts where the name itself has no address of that family.
+func (h *hosts) reply(q *directive.Question, own, wild []netip.Addr, names []string) *directive.Reply {
+	out := &directive.Reply{}
+	out.AddAddrs(q, h.ttl, own)
+	if len(out.Answer) == 0 {
+		out.AddAddrs(q, h.ttl, wild)
+	}
+	if q.Type == mdns.TypePTR {
+		header := mdns.RR_Header{Name: q.Name.String(), Rrtype: q.Type, Class: mdns.ClassINET, Ttl: h.ttl}
+		for _, n := range names {
+			out.Answer = append(out.Answer, &mdns.PTR{Hdr: header, Ptr: n})
+		}
+	}
+	return out
+}

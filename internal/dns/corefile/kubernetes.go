@@ -4,13 +4,48 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns"
 	"minato/internal/dns/directive"
+	"minato/internal/model"
 	"minato/internal/text/caddytree"
 )
+
+var kubernetesPlugin = plugin{name: "kubernetes", read: (*reader).kubernetes, repetition: overriding, takesZones: true,
+	doc: "[`pods`](#pods-verified), `ttl`, `endpoint_pod_names`, `noendpoints`, `namespaces`, `ignore " +
+		"empty_service`: these hold for all server blocks. [Zones](#several-domains) and `fallthrough` hold for " +
+		"their own block"}
+
+// clusterZones is the part of kubernetes that belongs to one server block.
+type clusterZones struct {
+	Zones       []string
+	Primary     string // the domain of the targets of PTR records; "": the cluster domain
+	Fallthrough []string
+	TTL         int // seconds
+}
+
+func (r *reader) clusterZones() *clusterZones {
+	return configOf(r, "kubernetes", &clusterZones{TTL: dns.DefaultTTL})
+}
+
+// Compile is for directive.Plugin.
+func (c *clusterZones) Compile() (directive.Handler, error) {
+	zones, err := directive.ParseZones(c.Zones)
+	through, errThrough := directive.ParseZones(c.Fallthrough)
+	lookup := &directive.ClusterLookup{Fallthrough: through}
+	if c.Primary != "" {
+		lookup.Primary, _ = dns.ParseName(c.Primary) // it is one of the zones
+	}
+	return func(q *directive.Question) directive.Action {
+		if zones.Has(q.Name.Wire()) {
+			return lookup
+		}
+		return nil
+	}, cmp.Or(err, errThrough)
+}
 
 // kubernetes reads the options of the cluster zone.
 func (r *reader) kubernetes(l *line) error {
@@ -23,7 +58,7 @@ func (r *reader) kubernetes(l *line) error {
 	}
 	r.sameOptions(l)
 	var forwarded []string // zones whose unknown names are not ours
-	o := &r.c.Cluster
+	o, block := &r.c.Cluster, r.clusterZones()
 	for _, s := range l.block {
 		args := s.words[1:]
 		switch s.words[0] {
@@ -35,15 +70,13 @@ func (r *reader) kubernetes(l *line) error {
 				return s.errorf("pods must be disabled, insecure or verified")
 			}
 			if o.Pods = mode; mode == dns.PodsVerified && r.host.NoPods {
-				r.warn(s, "the DNS server does not know the pods here, so with \"pods verified\" no pod has a name")
+				r.warnOf(s, model.DNSProblem{
+					Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
+					Advice: "set dns.watchPods=true in the chart's values, which lets minato-dns watch all pods"})
 			}
 		case "ttl":
-			n, err := number(s, 3600)
-			if err != nil {
+			if block.TTL, err = number(s, 3600); err != nil {
 				return err
-			}
-			if o.TTL = n; n == 0 {
-				o.TTL = -1
 			}
 		case "endpoint_pod_names":
 			o.EndpointPodNames = true
@@ -69,8 +102,7 @@ func (r *reader) kubernetes(l *line) error {
 			r.warn(s, "option %q of kubernetes is not supported, so it has no effect", s.words[0])
 		}
 	}
-	server := r.current()
-	server.Cluster, server.Fallthrough = append(server.Cluster, zones...), append(server.Fallthrough, forwarded...)
+	block.Zones, block.Fallthrough = append(block.Zones, zones...), append(block.Fallthrough, forwarded...)
 	if len(o.Reverse) > maxZones {
 		return l.errorf("the kubernetes directives have more than %d reverse zones", maxZones)
 	}
@@ -89,7 +121,7 @@ const maxDomains = 256
 
 // domains records the forward zones of a kubernetes directive. PTR records point into the first one.
 func (r *reader) domains(l *line, zones []string) error {
-	o, server := &r.c.Cluster, r.current()
+	o, block := &r.c.Cluster, r.clusterZones()
 	for _, z := range zones {
 		if isReverse(z) {
 			continue
@@ -97,7 +129,7 @@ func (r *reader) domains(l *line, zones []string) error {
 			r.warn(l, "kubernetes: the zone %q cannot be a domain of the cluster; name one such as %s", z, r.host.Domain)
 			continue
 		}
-		server.Primary = cmp.Or(server.Primary, z)
+		block.Primary = cmp.Or(block.Primary, z)
 		if wire, _ := dns.ParseName(z); z != r.host.Domain && !slices.Contains(o.Domains, wire) {
 			if o.Domains = append(o.Domains, wire); len(o.Domains) > maxDomains {
 				return l.errorf("the kubernetes directives have more than %d further domains", maxDomains)
@@ -130,7 +162,7 @@ func (r *reader) hasCluster(b serverBlock) bool {
 func (r *reader) sameOptions(l *line) {
 	var options []string
 	for _, s := range l.block {
-		if s.words[0] != "fallthrough" {
+		if s.words[0] != "fallthrough" && s.words[0] != "ttl" {
 			options = append(options, strings.Join(s.words, " "))
 		}
 	}
@@ -140,6 +172,40 @@ func (r *reader) sameOptions(l *line) {
 	} else if text != *r.kubeOption {
 		r.warn(l, "an earlier kubernetes has other options: minato combines them, and uses them in all server blocks")
 	}
+}
+
+// shareTTL gives the cluster's names the lowest TTL that a server block has for them. They are never cached, but
+// clients get the TTL that CoreDNS's cache would give them.
+func (r *reader) shareTTL(at *line) {
+	if !r.once["kubernetes"] {
+		return
+	}
+	block, cache := r.clusterZones(), r.caching()
+	zones := slices.DeleteFunc(slices.Clone(block.Zones), isReverse)
+	if len(zones) == 0 {
+		zones = block.Zones
+	}
+	var ttls []int
+	for _, zone := range zones {
+		if zone == "." {
+			zone = r.host.Domain
+		}
+		ttl := time.Duration(block.TTL) * time.Second
+		if cache.Covers(zone + ".") {
+			ttl = cache.Success.Limit(ttl)
+		}
+		ttls = append(ttls, int(ttl/time.Second))
+	}
+	lowest := slices.Min(ttls)
+	if lowest != slices.Max(ttls) {
+		r.note(at, "ttl and cache give the zones of kubernetes different TTLs, but minato uses the lowest for all of them")
+	}
+	if r.clusterTTL != nil && *r.clusterTTL != lowest {
+		lowest = min(lowest, *r.clusterTTL)
+		r.warnOf(at, model.DNSProblem{Code: clusterTTLShared,
+			Text: "an earlier kubernetes has another TTL: minato uses the lowest in all server blocks"})
+	}
+	r.clusterTTL, r.c.Cluster.TTL = &lowest, cmp.Or(lowest, -1)
 }
 
 // completeServers decides who answers the cluster's names on a port. As with CoreDNS, only blocks with a kubernetes
@@ -154,9 +220,11 @@ func (r *reader) completeServers(blocks []serverBlock, forClients bool) {
 	}
 	r.note(blocks[0].line, "no kubernetes directive has %s: minato answers the cluster's names anyway, "+
 		"but CoreDNS does not", r.host.Domain)
-	for i, s := range *servers {
+	for _, s := range *servers {
 		if s.Zone == r.host.Domain || !within(s.Zone, r.host.Domain) {
-			(*servers)[i].Cluster = append(s.Cluster, r.host.Domain, "in-addr.arpa", "ip6.arpa")
+			r.zone = s.Zone
+			block := r.clusterZones()
+			block.Zones = append(block.Zones, r.host.Domain, "in-addr.arpa", "ip6.arpa")
 		}
 	}
 }

@@ -87,13 +87,14 @@ func (r *reader) ports(blocks []serverBlock) error {
 		if _, done := read[port]; done {
 			continue
 		}
-		r.c.Server, r.servers = directive.Settings{}, map[string]int{}
+		r.c.Server, r.servers, r.steps = directive.Settings{}, map[string]int{}, map[stepKey]directive.Plugin{}
 		for _, b := range byPort[port] {
 			if err := r.server(b); err != nil {
 				return err
 			}
 		}
 		r.completeServers(byPort[port], port == main)
+		sortSteps(r.c.Server.Steps)
 		for _, to := range r.ownUpstreams(byPort, port) {
 			asked[to], queue = true, append(queue, to)
 		}
@@ -118,7 +119,7 @@ func (r *reader) ports(blocks []serverBlock) error {
 func (r *reader) ownUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
 	localhost := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	for _, f := range r.c.Server.Forward {
-		rewrites := slices.ContainsFunc(r.c.Server.Rewrites, func(w directive.Rewrite) bool { return w.Server == f.Server })
+		rewrites := r.steps[stepKey{f.Server, rewritePlugin.name}] != nil
 		for i, u := range f.Upstreams {
 			local := u.Addr() == localhost || u.Addr() == netip.IPv6Loopback()
 			if _, secure := f.TLS[u]; !secure && byPort[u.Port()] != nil &&

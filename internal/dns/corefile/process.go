@@ -16,19 +16,37 @@ type Process struct {
 // MostLameduck leaves a pod some of its grace period to close its connections.
 const MostLameduck = 30 * time.Second
 
-// defaultAddresses are those of CoreDNS.
-var defaultAddresses = map[string]string{"health": ":8080", "ready": ":8181", "prometheus": "localhost:9153"}
+var (
+	healthPlugin = plugin{name: "health", read: servedAt(":8080"), doc: probesDoc}
+	readyPlugin  = plugin{name: "ready", read: servedAt(":8181"), repetition: joined, doc: probesDoc}
+)
 
-// httpAddress reads one of the directives in defaultAddresses.
-func (r *reader) httpAddress(l *line) error {
-	name, p := l.words[0], &r.c.Process
-	address := defaultAddresses[name]
+const probesDoc = "a DNS pod serves `/health` and `/ready` at their addresses (default: ports 8080 and 8181), and drains at " +
+	"least as long as `lameduck` says, up to 30 seconds. Elsewhere they are accepted without effect. `minato " +
+	"up` without `--host` always serves `/health` on port 8080 and `/ready` on port 8181 of the DNS address"
+
+var prometheusPlugin = plugin{name: "prometheus", read: servedAt("localhost:9153"), repetition: joined,
+	doc: "`/metrics` is always served on port 9153 of the DNS address or pod. A DNS pod also serves it at the " +
+		"directive's address. An agent has CoreDNS's metrics among its own, on port 10249"}
+
+// servedAt reads a directive with an HTTP address. fallback is CoreDNS's default.
+func servedAt(fallback string) func(*reader, *line) error {
+	return func(r *reader, l *line) error {
+		if r.host.Pod {
+			r.httpAddress(l, fallback)
+		}
+		return nil
+	}
+}
+
+func (r *reader) httpAddress(l *line, fallback string) {
+	name, p, address := l.words[0], &r.c.Process, fallback
 	if len(l.words) > 1 {
 		address = l.words[1]
 	}
 	_, port, err := net.SplitHostPort(address)
 	if _, notNumber := strconv.ParseUint(port, 10, 16); err != nil || notNumber != nil || len(l.words) > 2 {
-		r.warn(l, "%s needs one address such as %s, so it has no effect", name, defaultAddresses[name])
+		r.warn(l, "%s needs one address such as %s, so it has no effect", name, fallback)
 	} else if !slices.Contains(p.HTTP, address) {
 		p.HTTP = append(p.HTTP, address)
 	}
@@ -39,7 +57,6 @@ func (r *reader) httpAddress(l *line) error {
 			r.warn(option, "option %q of %s is not supported, so it has no effect", option.words[0], name)
 		}
 	}
-	return nil
 }
 
 func (r *reader) lameduck(l *line) {

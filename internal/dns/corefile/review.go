@@ -21,8 +21,8 @@ func (l *line) variable() string {
 // closable are the options after which CoreDNS finds a } on the same line. Others take it for an argument.
 var closable = []string{"policy", "max_fails", "max_concurrent", "expire", "tls_servername", "rcode"}
 
-// withZones are the directives and options that take several zones.
-var withZones = []string{"acl", "cache", "disable", "except", "fallthrough", "hosts", "kubernetes", "template"}
+// withZones are the options that take several zones.
+var withZones = []string{"disable", "except", "fallthrough"}
 
 // usable returns the lines without those that have an environment variable: the variables of this process are not
 // CoreDNS's, and may be secrets. It warns about these lines, and about layouts that CoreDNS reads differently.
@@ -37,7 +37,8 @@ func (r *reader) usable(lines []*line, parent string) (out []*line) {
 			r.note(l, "%s: minato ends the block at this }, but CoreDNS takes it for an argument; "+
 				"put it on a line of its own", name)
 		}
-		if slices.Contains(withZones, l.words[0]) && strings.Contains(strings.Join(l.words, " ")+" ", ", ") {
+		takesZones := slices.Contains(withZones, l.words[0]) || pluginNamed(name).takesZones
+		if takesZones && strings.Contains(strings.Join(l.words, " ")+" ", ", ") {
 			r.note(l, "%s: minato ignores a comma after a zone, but CoreDNS takes it for a part of the name", name)
 		}
 		if parent != "" && len(l.block) > 0 {
@@ -72,12 +73,4 @@ func (r *reader) imports(tree *caddytree.Tree) {
 			r.warn(l, "this file has no effect, because the Corefile has no import for it")
 		}
 	}
-}
-
-// inherent reads a directive that needs no work: minato always does what it asks for, or only CoreDNS's pods need it.
-func (r *reader) inherent(l *line) error {
-	if args := strings.Join(l.words[1:], " "); l.words[0] == "bufsize" && args != "" && args != "1232" {
-		r.warn(l, "bufsize %s has no effect, because minato's limit is always 1232 bytes", args)
-	}
-	return nil
 }

@@ -6,13 +6,16 @@ import (
 	"strings"
 
 	mdns "github.com/miekg/dns"
-
-	"minato/internal/dns/directive"
 )
 
-var matchKinds = map[string]directive.MatchKind{
-	"exact": directive.MatchExact, "prefix": directive.MatchPrefix, "suffix": directive.MatchSuffix,
-	"substring": directive.MatchSubstring, "regex": directive.MatchRegex,
+var rewritePlugin = plugin{name: "rewrite", read: (*reader).rewrite,
+	doc: "`name`, `ttl`, `rcode` with `exact`, `prefix`, `suffix`, `substring`, `regex`; `type`; `stop`, " +
+		"`continue`; `answer auto`, `name`, `value`, on the same line or in a block. As with CoreDNS, a `prefix` " +
+		"or `substring` matches only up to the end of a label"}
+
+var matchKinds = map[string]MatchKind{
+	"exact": MatchExact, "prefix": MatchPrefix, "suffix": MatchSuffix,
+	"substring": MatchSubstring, "regex": MatchRegex,
 }
 
 // rewrite reads a rule. As with CoreDNS, its words may also be in a block, on any number of lines.
@@ -21,7 +24,7 @@ func (r *reader) rewrite(l *line) error {
 	for _, s := range l.block {
 		w = append(w, s.words...)
 	}
-	rule := directive.Rewrite{Server: r.zone}
+	var rule Rewrite
 	if len(w) > 0 && (strings.EqualFold(w[0], "stop") || strings.EqualFold(w[0], "continue")) {
 		rule.Continue = strings.EqualFold(w[0], "continue")
 		w = w[1:]
@@ -36,25 +39,29 @@ func (r *reader) rewrite(l *line) error {
 	if err := readAnswers(l, answers, &rule); err != nil {
 		return err
 	}
-	if rule.Match.Kind == directive.MatchPrefix || rule.Match.Kind == directive.MatchSubstring {
+	if rule.Match.Kind == MatchPrefix || rule.Match.Kind == MatchSubstring {
 		// CoreDNS makes these end with a dot too, so they match only up to the end of a label.
-		if rule.Match.Text = mdns.Fqdn(rule.Match.Text); rule.Field == directive.RewriteName {
+		if rule.Match.Text = mdns.Fqdn(rule.Match.Text); rule.Field == RewriteName {
 			rule.To = mdns.Fqdn(rule.To)
 		}
 	}
-	if rule.Field == directive.RewriteName && rule.Match.Kind != directive.MatchExact && !rule.Auto &&
-		!slices.ContainsFunc(rule.Answers, func(a directive.AnswerRewrite) bool { return !a.Value }) {
+	if rule.Field == RewriteName && rule.Match.Kind != MatchExact && !rule.Auto &&
+		!slices.ContainsFunc(rule.Answers, func(a AnswerRewrite) bool { return !a.Value }) {
 		r.note(l, "rewrite: minato gives the records the name that was asked for, but CoreDNS needs `answer auto` for that")
 	}
-	r.c.Server.Rewrites = append(r.c.Server.Rewrites, rule)
-	return l.check(directive.Settings{Rewrites: []directive.Rewrite{rule}})
+	all := configOf(r, "rewrite", new(Rewrites))
+	*all = append(*all, rule)
+	if rule.Field == RewriteName {
+		r.current().Renames = true
+	}
+	return l.check(Rewrites{rule})
 }
 
 // rule reads what is replaced, and by what; ok is false for a rule that is not supported, about which it warns.
-func (r *reader) rule(l *line, w []string, rule *directive.Rewrite) (ok bool, err error) {
+func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 	takes := map[string]int{"name": 2, "type": 2, "ttl": 2, "rcode": 3} // arguments after the kind of match
-	fields := map[string]directive.RewriteField{"name": directive.RewriteName, "type": directive.RewriteType,
-		"ttl": directive.RewriteTTL, "rcode": directive.RewriteRcode}
+	fields := map[string]RewriteField{"name": RewriteName, "type": RewriteType,
+		"ttl": RewriteTTL, "rcode": RewriteRcode}
 	if len(w) > 0 {
 		w[0] = strings.ToLower(w[0])
 	}
@@ -64,7 +71,7 @@ func (r *reader) rule(l *line, w []string, rule *directive.Rewrite) (ok bool, er
 	}
 	rule.Field = fields[w[0]]
 	args := w[1:]
-	if rule.Field != directive.RewriteType && len(args) > takes[w[0]] {
+	if rule.Field != RewriteType && len(args) > takes[w[0]] {
 		if rule.Match.Kind, ok = matchKinds[strings.ToLower(args[0])]; !ok && len(args) > takes[w[0]]+1 {
 			return false, l.errorf("rewrite %s has too many arguments; each rule needs a rewrite of its own", w[0])
 		} else if !ok {
@@ -73,7 +80,7 @@ func (r *reader) rule(l *line, w []string, rule *directive.Rewrite) (ok bool, er
 		}
 		args = args[1:]
 	}
-	if len(args) == 3 && rule.Field == directive.RewriteName && args[2] == "metadata" {
+	if len(args) == 3 && rule.Field == RewriteName && args[2] == "metadata" {
 		r.warn(l, "rewrite with metadata is not supported, so it has no effect")
 		return false, nil
 	}
@@ -82,14 +89,14 @@ func (r *reader) rule(l *line, w []string, rule *directive.Rewrite) (ok bool, er
 			w[0], takes[w[0]])
 	}
 	switch rule.Field {
-	case directive.RewriteType:
+	case RewriteType:
 		rule.From, rule.To = args[0], args[1]
-	case directive.RewriteTTL:
+	case RewriteTTL:
 		rule.Match.Text = args[0]
 		if rule.TTL, ok = lifetimes(args[1]); !ok {
 			return false, l.errorf("rewrite ttl needs a number of seconds, or a range such as 5-30, not %q", args[1])
 		}
-	case directive.RewriteRcode:
+	case RewriteRcode:
 		rule.Match.Text, rule.From, rule.To = args[0], args[1], args[2]
 	default:
 		rule.Match.Text, rule.To = args[0], args[1]
@@ -119,10 +126,10 @@ func lifetimes(s string) (ttl [2]int, ok bool) {
 }
 
 // readAnswers reads how names in answers are changed. Only the first change needs the word "answer" before it.
-func readAnswers(l *line, w []string, rule *directive.Rewrite) error {
+func readAnswers(l *line, w []string, rule *Rewrite) error {
 	add := func(value bool, from, to string) {
-		rule.Answers = append(rule.Answers, directive.AnswerRewrite{Value: value, To: to,
-			Match: directive.Match{Kind: directive.MatchRegex, Text: from}})
+		rule.Answers = append(rule.Answers, AnswerRewrite{Value: value, To: to,
+			Match: Match{Kind: MatchRegex, Text: from}})
 	}
 	for len(w) > 0 {
 		short := w[0] == "answer" && (len(w) == 3 || len(w) > 3 && w[3] == "answer")
@@ -130,7 +137,7 @@ func readAnswers(l *line, w []string, rule *directive.Rewrite) error {
 			w = w[1:]
 		}
 		switch {
-		case len(w) > 0 && w[0] == "auto" && rule.Field == directive.RewriteName:
+		case len(w) > 0 && w[0] == "auto" && rule.Field == RewriteName:
 			rule.Auto, w = true, w[1:]
 		case short: // for `answer name`
 			add(false, w[0], w[1])

@@ -2,6 +2,7 @@ package corefile
 
 import (
 	"net/netip"
+	"strconv"
 
 	"minato/internal/dns/directive"
 	"minato/internal/text/caddytree"
@@ -45,9 +46,21 @@ func (l *line) errorf(format string, v ...any) error {
 }
 
 // check returns the error with which the server would refuse the settings of a line.
-func (l *line) check(s directive.Settings) error {
-	if err := s.Check(); err != nil {
+func (l *line) check(p directive.Plugin) error {
+	if _, err := p.Compile(); err != nil {
 		return l.errorf("%v", err)
 	}
 	return nil
+}
+
+// number reads the one argument of a line, which may be from 0 to most.
+func number(l *line, most int) (int, error) {
+	if len(l.words) != 2 {
+		return 0, l.errorf("%s needs one number", l.words[0])
+	}
+	n, err := strconv.Atoi(l.words[1])
+	if err != nil || n < 0 || n > most {
+		return 0, l.errorf("%s needs a number from 0 to %d, not %q", l.words[0], most, l.words[1])
+	}
+	return n, nil
 }

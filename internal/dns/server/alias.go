@@ -40,7 +40,7 @@ func (r *responder) follow(target string, out, b []byte,
 	waits := false
 	inner := responder{s: r.s, count: new(counters), tcp: r.tcp, client: r.client, began: r.began, turn: r.turn,
 		aliases: r.aliases + 1, later: func() func([]byte) {
-			send := r.later()
+			send := r.postpone()
 			waits = true
 			return func(reply []byte) { send(finish(reply)) }
 		}}
@@ -74,8 +74,8 @@ func (r *responder) followTemplate(answer *directive.Reply, out, b []byte) (repl
 }
 
 // followExternalName is chase for a target to which other directives than forward may apply.
-func (r *responder) followExternalName(set *directive.Blocks, out, b []byte, a dns.Answer) []byte {
-	aliases, flags := new(mdns.Msg), recursion(set)|flagAA
+func (r *responder) followExternalName(out, b []byte, a dns.Answer) []byte {
+	aliases, flags := new(mdns.Msg), r.recursion()|flagAA
 	binary.BigEndian.PutUint16(out[6:], a.Answers)
 	if err := aliases.Unpack(out); err != nil {
 		return r.finish(out, flags, dns.RcodeSuccess, a.Answers, 0, 0)

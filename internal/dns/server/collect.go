@@ -59,11 +59,13 @@ func (s *Server) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	c.gauge(forwardBroken, broken)
-	if set.Hosts != nil {
-		entries := 0
-		for _, h := range set.Hosts {
-			entries += len(h.Addrs)
+	entries, hasHosts := 0, false
+	for _, step := range set.Steps {
+		if hosts, ok := step.Plugin.(interface{ HostsEntries() int }); ok {
+			entries, hasHosts = entries+hosts.HostsEntries(), true
 		}
+	}
+	if hasHosts {
 		c.gauge(hostsEntries, float64(entries))
 	}
 	c.gauge(buildInfo, 1, "minato", "", runtime.Version())

@@ -9,7 +9,6 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns/corefile"
-	"minato/internal/dns/directive"
 	"minato/test/dnstest"
 )
 
@@ -50,6 +49,10 @@ func TestServerBlocksOfACorefile(t *testing.T) {
 			{"1", `x\ y.a.`, "NOERROR 192.0.2.9"}},
 		`ROOT; template IN A corp {; answer "{{ .Name }} A 192.0.2.{{ if .Group.x }}8{{ else }}9{{ end }}"; }; }`: {
 			{"1", "a.corp.", "NOERROR 192.0.2.9"}},
+		". {; proxy . TWO; }":                  {{"1", "a.example.", byTwo}},
+		"ROOT; autopath @kubernetes; trace; }": {{"1", "a.example.SVC", "NXDOMAIN"}, {"1", "a.example.", byOne}},
+		"ROOT; hosts dummy.hosts corp {; 192.0.2.7 a.corp a.example; }; }": {
+			{"1", "a.corp.", "NOERROR 192.0.2.7"}, {"1", "a.example.", byOne}},
 		"ROOT; acl example.com {; block; }; }": {{"1", "out.SVC", "NOERROR www.example.com."}},
 		"ROOT; acl {; allow net {$PODS}; }; }": {{"1", "web.SVC", "REFUSED"}},
 		`ROOT; template IN A corp {; answer "{{ .Name }} CNAME out.SVC"; }; }`: {
@@ -90,8 +93,7 @@ func askFrom(t *testing.T, client, server, name string) string {
 
 // Replies over TCP come in order, so the reply to a later question shows that the first one has none.
 func TestAnACLDropsQuestions(t *testing.T) {
-	_, at := configured(t, directive.Settings{Servers: []directive.Server{{Zone: ".", Cluster: []string{"."},
-		ACLs: []directive.ACL{{Zones: []string{"corp"}, Policies: []directive.Policy{{Action: directive.Drop}}}}}}})
+	_, at := withCorefile(t, ". {; acl corp {; drop; }; kubernetes cluster.local; }")
 	c, err := mdns.Dial("tcp", at)
 	if err != nil {
 		t.Fatal(err)

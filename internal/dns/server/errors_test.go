@@ -2,6 +2,7 @@ package server
 
 import (
 	"log/slog"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -52,4 +53,29 @@ func TestARejectionNamesItsLimit(t *testing.T) {
 	}
 	const want = `limit="max_concurrent 1 in the forward for corp" client=127.0.0.1 name=b.corp.`
 	dnstest.Await(t, want, func() bool { return strings.Contains(log.String(), want) })
+}
+
+func TestLogWritesItsNamesAndClasses(t *testing.T) {
+	rest := "; rewrite name old.example a.example; acl blocked {; block; }; kubernetes cluster.local; forward . " +
+		dnstest.Start(t, dnstest.Answering("192.0.2.1", 60)).Addr.String() + "; }; corp {; errors; }"
+	for lines, want := range map[string]string{
+		"log":                               "web NOERROR, no NXDOMAIN, old NOERROR, blocked REFUSED",
+		"log {; class error; }":             "blocked REFUSED",
+		"log . {; class denial error; }":    "no NXDOMAIN, blocked REFUSED",
+		"log Example blocked {combined}":    "old NOERROR, blocked REFUSED",
+		"log local {; class denial; }; log": "no NXDOMAIN, old NOERROR, blocked REFUSED",
+	} {
+		at, log := logging(t, ". {; "+lines+rest)
+		for _, name := range []string{"web.default.svc.cluster.local.", "no.cluster.local.", "old.example.", "blocked.",
+			"another-block.corp."} {
+			dnstest.Exchange(t, "udp", at, dnstest.Question(name, mdns.TypeA))
+		}
+		var got []string
+		for _, m := range regexp.MustCompile(`question" name=(\w+).* rcode=(\w+)`).FindAllStringSubmatch(log.String(), -1) {
+			got = append(got, m[1]+" "+m[2])
+		}
+		if strings.Join(got, ", ") != want {
+			t.Errorf("%s: got %q, want %s", lines, got, want)
+		}
+	}
 }

@@ -13,18 +13,10 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// outside answers a question about another zone.
-func (r *responder) outside(set *directive.Blocks, out, b []byte) []byte {
-	q, route := &r.q, r.block.Route(r.q.name.Wire())
-	q.shuffle = r.block.Shuffles()
+// fromUpstreams answers a question about another zone.
+func (r *responder) fromUpstreams(route *directive.Route, out, b []byte) []byte {
+	q := &r.q
 	switch {
-	case set.IsMachine(q.name.Wire()):
-		r.count.reply(r.zone, dns.RcodeSuccess)
-		return q.write(out, recursion(set)|flagAA, set.MachineReply(directive.Question{Name: &q.name, Type: q.qtype}))
-	case route == nil && r.block.Fails():
-		return r.finish(out, recursion(set), dns.RcodeServFail, 0, 0, 0)
-	case route == nil:
-		return r.finish(out, recursion(set), dns.RcodeRefused, 0, 0, 0)
 	case q.qtype == dns.TypeANY: // RFC 8482
 		return r.finish(dns.AppendANY(out), flagRA, dns.RcodeSuccess, 1, 0, 0)
 	case q.qtype == dns.TypeHINFO && r.s.forward.CameBack(q.name.Wire()):
@@ -45,7 +37,7 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 		return out
 	}
 	p := &pending{s: r.s, q: r.q, head: bytes.Clone(b[:r.q.end]), count: r.count, zone: r.zone, began: r.began,
-		client: r.client, complete: complete, send: r.later()}
+		client: r.client, complete: complete, send: r.postpone()}
 	route.Pool.Ask(question, forward.Client{Addr: r.client, TCP: r.tcp, EDNS: r.q.edns}, p.deliver)
 	return out[:0]
 }
@@ -100,8 +92,8 @@ func forwarded(q *query, out []byte, a *forward.Answer) []byte {
 
 // chase looks up the target of an ExternalName, and adds its addresses to the answer. out has the CNAMEs that lead to
 // the target.
-func (r *responder) chase(set *directive.Blocks, out, b []byte, a dns.Answer) []byte {
-	route := set.Route([]byte(a.Chase))
+func (r *responder) chase(out, b []byte, a dns.Answer) []byte {
+	route := r.set.Route([]byte(a.Chase))
 	r.q.shuffle = r.block.Shuffles()
 	aliases := new(mdns.Msg)
 	binary.BigEndian.PutUint16(out[6:], a.Answers)

@@ -4,8 +4,6 @@ import (
 	"net/netip"
 	"time"
 
-	mdns "github.com/miekg/dns"
-
 	"minato/internal/dns"
 	"minato/internal/dns/directive"
 )
@@ -23,11 +21,13 @@ type responder struct {
 	later func() (send func(reply []byte))
 
 	q         query
+	question  directive.Question // q for the plugins; as a field, it needs no allocation
 	turn      uint32
-	zone      int              // of the question: ownZone or otherZone
-	rewritten bool             // the question is not the client's, but a rewritten one
-	block     *directive.Block // of the client's question; a rewritten one stays in it
-	aliases   int              // CNAMEs that have led to the question
+	zone      int // of the question: ownZone or otherZone
+	set       *directive.Blocks
+	block     *directive.Block     // of the client's question; a rewritten one stays in it
+	observers []directive.Observer // that have not seen the reply yet
+	aliases   int                  // CNAMEs that have led to the question
 }
 
 // respond writes the reply to message b into out and returns it. The reply is empty if b gets no answer, or if it comes
@@ -47,39 +47,113 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 		return r.fromAuthority(out)
 	}
 	r.turn++
-	set := r.s.settings.Load()
-	if !r.rewritten {
-		r.block = set.Of(q.name.Wire())
+	r.set = r.s.settings.Load()
+	r.block = r.set.Of(q.name.Wire())
+	return r.run(r.block.Chain, out, b)
+}
+
+// run passes the question down a chain of plugins. out has the beginning of the reply.
+func (r *responder) run(chain []directive.Link, out, b []byte) []byte {
+	r.question = directive.Question{Name: &r.q.name, Type: r.q.qtype, Client: r.client}
+	r.observers = r.observers[:0]
+	reply := r.walk(chain, out, b)
+	for _, observe := range r.observers {
+		observe(r.s.log, &r.question, reply)
 	}
-	if set.OwnNames() {
-		if reply, done := r.directives(set, out, b); done {
-			return reply
+	return reply
+}
+
+func (r *responder) walk(chain []directive.Link, out, b []byte) []byte {
+	for i := range chain {
+		switch action := chain[i].Handle(&r.question).(type) {
+		case nil:
+		case *directive.ClusterLookup:
+			if reply, done := r.fromCluster(action, out, b); done {
+				return reply
+			}
+		case directive.Observer:
+			r.observers = append(r.observers, action)
+		case *directive.Rewritten:
+			return r.answerInstead(action, chain[i+1:], out, b)
+		default:
+			return r.outsideCluster(action, out, b)
 		}
 	}
-	view := r.s.cfg.Table.View()
-	a := dns.Answer{Foreign: true}
-	switch {
-	case !r.block.InCluster(q.name.Wire()):
-	case q.qtype == dns.TypePTR:
-		out, a = view.AppendPTR(out, &q.name, r.block.Primary(), q.room())
-	default:
+	return r.outsideCluster(nil, out, b)
+}
+
+// postpone is later for a reply that the observers have to see.
+func (r *responder) postpone() (send func(reply []byte)) {
+	send = r.later()
+	if len(r.observers) == 0 {
+		return send
+	}
+	observers, log, q, sendNow := r.observers, r.s.log, r.question, send
+	r.observers, q.Name = nil, new(r.q.name)
+	return func(reply []byte) {
+		for _, observe := range observers {
+			observe(log, &q, reply)
+		}
+		sendNow(reply)
+	}
+}
+
+// fromCluster answers from the table. done is false if the name is left to the next plugin.
+func (r *responder) fromCluster(lookup *directive.ClusterLookup, out, b []byte) (reply []byte, done bool) {
+	q, view := &r.q, r.s.cfg.Table.View()
+	var a dns.Answer
+	if q.qtype == dns.TypePTR {
+		out, a = view.AppendPTR(out, &q.name, lookup.Primary, q.room())
+	} else {
 		out, a = view.Append(out, &q.name, q.qtype, q.room(), r.turn)
 	}
-	if a.Foreign || a.Rcode == dns.RcodeNXDomain && r.block.FallsThrough(q.name.Wire()) {
-		out = out[:q.end]
-		r.count.question(otherZone, q)
-		return r.outside(set, out, b)
+	if a.Foreign || a.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Has(q.name.Wire()) {
+		return nil, false
 	}
 	r.zone = ownZone
 	r.count.question(ownZone, q)
-	if a.Chase != "" && (a.Inside || set.OwnNames() || set.IsMachine([]byte(a.Chase))) {
-		return r.followExternalName(set, out, b, a)
+	switch {
+	case a.Chase == "":
+		flags := r.recursion() | flagAA | truncation(a.Truncated)
+		return r.finish(out, flags, int(a.Rcode), a.Answers, a.Authority, a.Extra), true
+	case !a.Inside && r.set.OnlyForwards([]byte(a.Chase)):
+		return r.chase(out, b, a), true
 	}
-	if a.Chase != "" {
-		return r.chase(set, out, b, a)
+	return r.followExternalName(out, b, a), true
+}
+
+// outsideCluster carries out the action that ends a chain. It is nil if no plugin has answered.
+func (r *responder) outsideCluster(action directive.Action, out, b []byte) []byte {
+	r.count.question(otherZone, &r.q)
+	r.q.shuffle = r.block.Shuffles()
+	switch action := action.(type) {
+	case *directive.Route:
+		return r.fromUpstreams(action, out, b)
+	case *directive.Reply:
+		return r.fromPlugin(action, out, b)
+	case *directive.Denial:
+		if action.Drop {
+			return out[:0]
+		}
+		return r.finish(out, 0, action.Rcode, 0, 0, 0)
 	}
-	flags := recursion(set) | flagAA | truncation(a.Truncated)
-	return r.finish(out, flags, int(a.Rcode), a.Answers, a.Authority, a.Extra)
+	return r.finish(out, r.recursion(), r.block.Unanswered(), 0, 0, 0)
+}
+
+func (r *responder) fromPlugin(answer *directive.Reply, out, b []byte) []byte {
+	if answer.Err != nil {
+		r.s.log.Warn("dns: a plugin of the Corefile makes no valid record", "name", r.q.name.String(), "error", answer.Err)
+	}
+	r.block.LimitTTLs(&r.question, answer)
+	if reply, ok := r.followTemplate(answer, out, b); ok {
+		return reply
+	}
+	flags := uint16(flagAA)
+	if answer.Recursive {
+		flags |= r.recursion()
+	}
+	r.count.reply(otherZone, answer.Rcode)
+	return r.q.write(out, flags, answer)
 }
 
 // finish completes a reply and counts it.
@@ -99,51 +173,9 @@ func (r *responder) refuse(out, b []byte) []byte {
 }
 
 // recursion is the flag that says whether the server answers for other zones too.
-func recursion(set *directive.Blocks) uint16 {
-	if len(set.Forward) == 0 {
+func (r *responder) recursion() uint16 {
+	if len(r.set.Forward) == 0 {
 		return 0
 	}
 	return flagRA
-}
-
-// directives applies the optional parts of a Corefile: it logs questions, rewrites them, applies ACLs, and answers from
-// templates and hosts. done is false if the name must be looked up elsewhere.
-func (r *responder) directives(set *directive.Blocks, out, b []byte) (reply []byte, done bool) {
-	question := directive.Question{Name: &r.q.name, Type: r.q.qtype, Client: r.client}
-	block := r.block
-	if set.LogQuestions || block.Logs() {
-		r.s.log.Info("dns: question", "name", r.q.name.String(), "type", mdns.Type(r.q.qtype).String(), "client", r.client)
-	}
-	if !r.rewritten {
-		if instead := block.Rewrite(question); instead != nil {
-			return r.answerInstead(instead, out, b), true
-		}
-	}
-	verdict := block.Verdict(question)
-	if verdict != directive.Allow {
-		r.count.question(otherZone, &r.q)
-	}
-	switch verdict {
-	case directive.Refuse:
-		return r.finish(out, 0, dns.RcodeRefused, 0, 0, 0), true
-	case directive.Filter:
-		return r.finish(out, 0, dns.RcodeSuccess, 0, 0, 0), true
-	case directive.Drop:
-		return out[:0], true
-	}
-	answer, err := block.Answer(question)
-	if err != nil {
-		r.s.log.Warn("dns: a template of the Corefile makes no valid record", "name", r.q.name.String(), "error", err)
-	}
-	if answer == nil {
-		return nil, false
-	}
-	r.count.question(otherZone, &r.q)
-	block.LimitTTLs(question, answer)
-	if reply, ok := r.followTemplate(answer, out, b); ok {
-		return reply, true
-	}
-	r.count.reply(otherZone, answer.Rcode)
-	r.q.shuffle = block.Shuffles()
-	return r.q.write(out, flagAA, answer), true
 }

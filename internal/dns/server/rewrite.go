@@ -11,11 +11,11 @@ import (
 )
 
 // answerInstead answers a rewritten question. The reply has the name and type of b's question.
-func (r *responder) answerInstead(instead *directive.Rewritten, out, b []byte) []byte {
+func (r *responder) answerInstead(instead *directive.Rewritten, rest []directive.Link, out, b []byte) []byte {
 	wire, asked := make([]byte, 255), new(mdns.Msg)
 	n, err := mdns.PackDomainName(mdns.Fqdn(instead.Name), wire, 0, nil, false) // the client's name may have escapes
 	if err != nil || asked.Unpack(out) != nil {
-		return r.finish(out, 0, dns.RcodeServFail, 0, 0, 0)
+		return r.outsideCluster(&directive.Denial{Rcode: dns.RcodeServFail}, out, b)
 	}
 	other := append(bytes.Clone(b[:headerLen]), wire[:n]...)
 	other = binary.BigEndian.AppendUint16(other, instead.Type)
@@ -39,12 +39,18 @@ func (r *responder) answerInstead(instead *directive.Rewritten, out, b []byte) [
 		}
 		return restored
 	}
-	inner := responder{s: r.s, count: r.count, client: r.client, began: r.began, turn: r.turn, rewritten: true,
+	inner := responder{s: r.s, count: r.count, client: r.client, began: r.began, turn: r.turn, set: r.set,
 		tcp: r.tcp, block: r.block, aliases: r.aliases, later: func() func([]byte) {
-			send := r.later()
+			send := r.postpone()
 			return func(reply []byte) { send(restore(reply)) }
 		}}
-	reply := inner.respond(nil, other, max(limit, maxUDP))
+	inner.q.parse(other, max(limit, maxUDP))
+	if inner.q.rcode != 0 { // a type such as AXFR
+		return r.outsideCluster(&directive.Denial{Rcode: inner.q.rcode}, out, b)
+	}
+	inner.zone = otherZone
+	reply := inner.run(rest, inner.q.start(nil, other), other)
+	r.zone = inner.zone
 	if len(reply) == 0 {
 		return out[:0]
 	}

@@ -7,6 +7,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
+	"minato/internal/dns/corefile"
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
 	"minato/test/dnstest"
@@ -19,6 +20,10 @@ func configured(t *testing.T, c directive.Settings) (*Server, string) {
 		t.Fatal(err)
 	}
 	return s, at
+}
+
+func chain(server string, p directive.Plugin) []directive.Step {
+	return []directive.Step{{Server: server, Plugin: p}}
 }
 
 func TestNamesOfAStubDomainGoToItsUpstream(t *testing.T) {
@@ -56,11 +61,11 @@ func TestSettingsThatCannotBeUsedChangeNothing(t *testing.T) {
 	u := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60))
 	s, at := configured(t, directive.Settings{Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}}})
 	for _, bad := range []directive.Settings{
-		{Forward: []forward.Rule{{Zone: "a..b"}}}, {Rewrites: []directive.Rewrite{{Field: directive.RewriteType, From: "A", To: "NOSUCH"}}},
-		{Rewrites: []directive.Rewrite{{Match: directive.Match{Kind: directive.MatchRegex, Text: "("}}}}, {Templates: []directive.Template{{Type: "A", Answers: []string{"{{"}}}},
-		{Rewrites: []directive.Rewrite{{Field: directive.RewriteRcode, From: "NXDOMAIN", To: "NOSUCH"}}},
+		{Forward: []forward.Rule{{Zone: "a..b"}}}, {Steps: chain("", corefile.Rewrites{{Field: corefile.RewriteType, From: "A", To: "NOSUCH"}})},
+		{Steps: chain("", corefile.Rewrites{{Match: corefile.Match{Kind: corefile.MatchRegex, Text: "("}}})}, {Steps: chain("", corefile.Templates{{Type: "A", Answers: []string{"{{"}}})},
+		{Steps: chain("", corefile.Rewrites{{Field: corefile.RewriteRcode, From: "NXDOMAIN", To: "NOSUCH"}})},
 		{Forward: []forward.Rule{{Zone: ".", Except: []string{"a..b"}}}},
-		{Hosts: []directive.Hosts{{Addrs: map[string][]netip.Addr{"a..b": nil}}}}, {Hosts: []directive.Hosts{{Server: "a..b"}}},
+		{Steps: chain("", corefile.HostsLists{{Addrs: map[string][]netip.Addr{"a..b": nil}}})}, {Steps: chain("a..b", corefile.HostsLists{})},
 	} {
 		if s.Configure(bad) == nil {
 			t.Errorf("%+v was taken", bad)
@@ -72,9 +77,9 @@ func TestSettingsThatCannotBeUsedChangeNothing(t *testing.T) {
 func TestHosts(t *testing.T) {
 	addr := netip.MustParseAddr
 	u := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60))
-	hosts := directive.Hosts{TTL: 3600, Addrs: map[string][]netip.Addr{"Db.internal": {addr("192.0.2.7"), addr("2001:db8::7")}},
+	hosts := corefile.Hosts{TTL: 3600, Addrs: map[string][]netip.Addr{"Db.internal": {addr("192.0.2.7"), addr("2001:db8::7")}},
 		Fallthrough: []string{"."}}
-	s, at := configured(t, directive.Settings{Hosts: []directive.Hosts{hosts},
+	s, at := configured(t, directive.Settings{Steps: chain("", corefile.HostsLists{hosts}),
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}}})
 	for _, c := range []struct {
 		name  string
@@ -98,7 +103,7 @@ func TestHosts(t *testing.T) {
 		t.Errorf("a whole reply has the client's flag TC: %v", m)
 	}
 	hosts.Fallthrough = []string{"cluster.local"}
-	if err := s.Configure(directive.Settings{Hosts: []directive.Hosts{hosts}}); err != nil {
+	if err := s.Configure(directive.Settings{Steps: chain("", corefile.HostsLists{hosts})}); err != nil {
 		t.Fatal(err)
 	}
 	if got := dnstest.Brief(dnstest.Exchange(t, "udp", at, dnstest.Question("www.example.com.", mdns.TypeA))); got != "SERVFAIL" {
@@ -112,20 +117,21 @@ func TestHosts(t *testing.T) {
 
 func TestANameIsLookedForInEveryListOfItsServerBlock(t *testing.T) {
 	addr := netip.MustParseAddr
-	list := func(server, name, a string, more directive.Hosts) directive.Hosts {
-		more.Server, more.TTL, more.Addrs = server, 60, map[string][]netip.Addr{name: {addr(a)}}
+	list := func(name, a string, more corefile.Hosts) corefile.Hosts {
+		more.TTL, more.Addrs = 60, map[string][]netip.Addr{name: {addr(a)}}
 		return more
 	}
 	one, two := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60)), dnstest.Start(t, dnstest.Answering("192.0.2.2", 60))
 	_, at := configured(t, directive.Settings{
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{one.Addr}},
 			{Server: "corp.example", Zone: ".", Upstreams: []netip.AddrPort{two.Addr}}},
-		Hosts: []directive.Hosts{
-			list("", "a.example", "192.0.2.10", directive.Hosts{}),
-			list(".", "b.example.org", "192.0.2.11",
-				directive.Hosts{Zones: []string{"example.org"}, Fallthrough: []string{"example.org"}}),
-			list("corp.example", "c.corp.example", "192.0.2.12", directive.Hosts{Fallthrough: []string{"."}, NoReverse: true}),
-		},
+		Steps: append(chain("", corefile.HostsLists{
+			list("a.example", "192.0.2.10", corefile.Hosts{}),
+			list("b.example.org", "192.0.2.11",
+				corefile.Hosts{Zones: []string{"example.org"}, Fallthrough: []string{"example.org"}}),
+		}), chain("corp.example", corefile.HostsLists{
+			list("c.corp.example", "192.0.2.12", corefile.Hosts{Fallthrough: []string{"."}, NoReverse: true}),
+		})...),
 	})
 	for name, want := range map[string]string{
 		"a.example.":     "NOERROR | a.example. 60 IN A 192.0.2.10",
@@ -147,9 +153,9 @@ func TestANameIsLookedForInEveryListOfItsServerBlock(t *testing.T) {
 
 func TestAWildcardStandsForNamesWithoutAnAddressOfThatFamily(t *testing.T) {
 	addr := netip.MustParseAddr
-	_, at := configured(t, directive.Settings{Hosts: []directive.Hosts{{TTL: 60, Addrs: map[string][]netip.Addr{
+	_, at := configured(t, directive.Settings{Steps: chain("", corefile.HostsLists{{TTL: 60, Addrs: map[string][]netip.Addr{
 		"*.example": {addr("192.0.2.10"), addr("2001:db8::10")}, "own.example": {addr("192.0.2.11")},
-	}}}})
+	}}})})
 	for _, c := range []struct {
 		name  string
 		qtype uint16
@@ -170,10 +176,10 @@ func TestAWildcardStandsForNamesWithoutAnAddressOfThatFamily(t *testing.T) {
 
 func TestAListOfAZoneHasNoOtherNames(t *testing.T) {
 	addrs := []netip.Addr{netip.MustParseAddr("192.0.2.10")}
-	_, at := configured(t, directive.Settings{Hosts: []directive.Hosts{{
+	_, at := configured(t, directive.Settings{Steps: chain("", corefile.HostsLists{{
 		Zones: []string{"corp.example"}, TTL: 60,
 		Addrs: map[string][]netip.Addr{"www.corp.example": addrs, "www.example": addrs},
-	}}})
+	}})})
 	if got := dnstest.Brief(dnstest.Exchange(t, "udp", at,
 		dnstest.Question("10.2.0.192.in-addr.arpa.",
 			mdns.TypePTR))); got != "NOERROR | 10.2.0.192.in-addr.arpa. 60 IN PTR www.corp.example." {
@@ -188,19 +194,19 @@ func TestRewrites(t *testing.T) {
 	u := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60))
 	_, at := configured(t, directive.Settings{
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}},
-		Rewrites: []directive.Rewrite{
-			{Match: directive.Match{Kind: directive.MatchExact, Text: "shop.example.com"}, To: "web.default.svc.cluster.local"},
-			{Match: directive.Match{Kind: directive.MatchSuffix, Text: ".cluster.example"}, To: ".cluster.local"},
-			{Match: directive.Match{Kind: directive.MatchPrefix, Text: "old-"}, To: "new-"},
-			{Match: directive.Match{Kind: directive.MatchSubstring, Text: "-mid-"}, To: "-middle-"},
-			{Match: directive.Match{Kind: directive.MatchRegex, Text: `^(.*)\.(.*)\.stage\.example\.com\.$`}, To: "{1}.{2}.svc.cluster.local"},
-			{Field: directive.RewriteTTL, Match: directive.Match{Kind: directive.MatchSuffix, Text: ".slow.example"}, TTL: [2]int{300, 600}},
-			{Field: directive.RewriteTTL, Match: directive.Match{Kind: directive.MatchExact, Text: "fast.example"}, TTL: [2]int{0, 7}, Continue: true},
-			{Match: directive.Match{Kind: directive.MatchExact, Text: "fast.example"}, To: "www.example.com"},
-			{Field: directive.RewriteRcode, Match: directive.Match{Kind: directive.MatchPrefix, Text: "quiet."}, From: "NXDOMAIN", To: "NOERROR", Continue: true},
-			{Match: directive.Match{Kind: directive.MatchExact, Text: "quiet.example"}, To: "nothere.default.svc.cluster.local"},
-			{Field: directive.RewriteType, From: "ANY", To: "HINFO"},
-		},
+		Steps: chain("", corefile.Rewrites{
+			{Match: corefile.Match{Kind: corefile.MatchExact, Text: "shop.example.com"}, To: "web.default.svc.cluster.local"},
+			{Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".cluster.example"}, To: ".cluster.local"},
+			{Match: corefile.Match{Kind: corefile.MatchPrefix, Text: "old-"}, To: "new-"},
+			{Match: corefile.Match{Kind: corefile.MatchSubstring, Text: "-mid-"}, To: "-middle-"},
+			{Match: corefile.Match{Kind: corefile.MatchRegex, Text: `^(.*)\.(.*)\.stage\.example\.com\.$`}, To: "{1}.{2}.svc.cluster.local"},
+			{Field: corefile.RewriteTTL, Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".slow.example"}, TTL: [2]int{300, 600}},
+			{Field: corefile.RewriteTTL, Match: corefile.Match{Kind: corefile.MatchExact, Text: "fast.example"}, TTL: [2]int{0, 7}, Continue: true},
+			{Match: corefile.Match{Kind: corefile.MatchExact, Text: "fast.example"}, To: "www.example.com"},
+			{Field: corefile.RewriteRcode, Match: corefile.Match{Kind: corefile.MatchPrefix, Text: "quiet."}, From: "NXDOMAIN", To: "NOERROR", Continue: true},
+			{Match: corefile.Match{Kind: corefile.MatchExact, Text: "quiet.example"}, To: "nothere.default.svc.cluster.local"},
+			{Field: corefile.RewriteType, From: "ANY", To: "HINFO"},
+		}),
 	})
 	for _, network := range []string{"udp", "tcp"} {
 		for name, want := range map[string]string{

@@ -6,6 +6,7 @@ import (
 
 	mdns "github.com/miekg/dns"
 
+	"minato/internal/dns/corefile"
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
 	"minato/test/dnstest"
@@ -15,7 +16,7 @@ func TestTemplates(t *testing.T) {
 	u := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60))
 	_, at := configured(t, directive.Settings{
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}},
-		Templates: []directive.Template{
+		Steps: chain("", corefile.Templates{
 			{Zones: []string{"ip.example"}, Type: "A", Match: []string{`^ip-(?P<a>[0-9]+)-(?P<b>[0-9]+)\.ip\.example\.$`},
 				Answers:    []string{"{{ .Name }} 60 IN A 192.0.{{ .Group.a }}.{{ .Group.b }}"},
 				Additional: []string{"ns.{{ .Zone }} 60 IN A 192.0.2.53"}},
@@ -26,7 +27,7 @@ func TestTemplates(t *testing.T) {
 			{Type: "ANY", Zones: []string{"gone.example"}, Rcode: "NXDOMAIN"},
 			{Type: "A", Zones: []string{"broken.example"}, Answers: []string{"{{ .Name }} no record"}},
 			{Type: "A", Zones: []string{"missing.example"}, Answers: []string{"{{ .Name }} 1 IN A {{ .Group.nosuch }}"}},
-		},
+		}),
 	})
 	for _, c := range []struct {
 		name  string
@@ -72,13 +73,13 @@ func TestNamesInAnswersAreRewritten(t *testing.T) {
 		}
 		w.WriteMsg(m)
 	})
-	regex := func(s string) directive.Match { return directive.Match{Kind: directive.MatchRegex, Text: s} }
+	regex := func(s string) corefile.Match { return corefile.Match{Kind: corefile.MatchRegex, Text: s} }
 	_, at := configured(t, directive.Settings{
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}},
-		Rewrites: []directive.Rewrite{{Match: regex(`(.*)\.outside\.example`), To: "{1}.inside.example", Answers: []directive.AnswerRewrite{
+		Steps: chain("", corefile.Rewrites{{Match: regex(`(.*)\.outside\.example`), To: "{1}.inside.example", Answers: []corefile.AnswerRewrite{
 			{Match: regex(`(.*)\.inside\.example`), To: "{1}.outside.example"},
 			{Value: true, Match: regex(`(.*)\.inside\.example`), To: "{1}.outside.example"},
-		}}},
+		}}}),
 	})
 	const want = "NOERROR | www.outside.example. 60 IN CNAME real.outside.example. | real.outside.example. 60 IN A 192.0.2.1"
 	if got := dnstest.Brief(dnstest.Exchange(t, "udp", at, dnstest.Question("www.outside.example.", mdns.TypeA))); got != want {
@@ -100,14 +101,14 @@ func TestNamesInRepliesAreChangedBack(t *testing.T) {
 	})
 	_, at := configured(t, directive.Settings{
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{u.Addr}}},
-		Rewrites: []directive.Rewrite{
-			{Match: directive.Match{Kind: directive.MatchPrefix, Text: "two."}, To: "one.", Auto: true, Continue: true},
-			{Match: directive.Match{Kind: directive.MatchExact, Text: "one.example"}, To: "in.test"},
-			{Match: directive.Match{Kind: directive.MatchSuffix, Text: ".suffix.example"}, To: ".in.test", Auto: true},
-			{Match: directive.Match{Kind: directive.MatchSubstring, Text: "-mid-"}, To: "-", Auto: true},
-			{Match: directive.Match{Kind: directive.MatchRegex, Text: `^(.*)\.regex\.example\.$`}, To: "{1}.in.test", Auto: true},
-			{Match: directive.Match{Kind: directive.MatchSuffix, Text: ".half.example"}, To: ".in.test"},
-		},
+		Steps: chain("", corefile.Rewrites{
+			{Match: corefile.Match{Kind: corefile.MatchPrefix, Text: "two."}, To: "one.", Auto: true, Continue: true},
+			{Match: corefile.Match{Kind: corefile.MatchExact, Text: "one.example"}, To: "in.test"},
+			{Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".suffix.example"}, To: ".in.test", Auto: true},
+			{Match: corefile.Match{Kind: corefile.MatchSubstring, Text: "-mid-"}, To: "-", Auto: true},
+			{Match: corefile.Match{Kind: corefile.MatchRegex, Text: `^(.*)\.regex\.example\.$`}, To: "{1}.in.test", Auto: true},
+			{Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".half.example"}, To: ".in.test"},
+		}),
 	})
 	for name, target := range map[string]string{
 		"One.example.": "a.one.example.", "two.example.": "a.two.example.", "x.suffix.example.": "a.x.suffix.example.",

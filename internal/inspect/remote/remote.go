@@ -154,7 +154,8 @@ var resolvers = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
 
 // readCorefile applies a Corefile to a table, and returns the rest of it.
 func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) explain.Corefile {
-	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Host{Domain: i.Domain, Pod: true, Resolvers: resolvers})
+	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Host{Domain: i.Domain, Pod: true, Resolvers: resolvers,
+		CoreDNSHas: func(file string) bool { return file != corefile.DefaultHosts }}) // its volumes are not read
 	if err != nil {
 		return explain.Corefile{Unread: []string{err.Error()}}
 	}
@@ -171,7 +172,9 @@ func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) 
 	table.SetOptions(config.Cluster)
 	out := explain.Corefile{Resolve: blocks.Resolve}
 	for _, w := range config.Warnings {
-		out.Unread = append(out.Unread, w.Text)
+		if !corefile.Harmless(w) {
+			out.Unread = append(out.Unread, w.Text)
+		}
 	}
 	return out
 }

@@ -5,6 +5,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/coredns/coredns/core/dnsserver"
+
+	"minato/internal/dns/corefile"
 )
 
 // meaning is a Corefile on which both servers must agree. In its texts, "; " is a new line.
@@ -105,7 +109,16 @@ var meanings = map[string]meaning{
 		"corp.example {; cache; rewrite name www.corp.example a.test; forward . FORGETTING; }"},
 	"acl after a rewrite": {corefile: root("rewrite name www.corp.example web.default.svc.cluster.local; " +
 		"acl cluster.local {; block net 192.168.0.0/16; }; forward . ONE")},
-	"acl of an alias": {corefile: usual + "home {; acl {; block net 192.168.0.0/16; }; forward . TWO; }"},
+	"acl of an alias":   {corefile: usual + "home {; acl {; block net 192.168.0.0/16; }; forward . TWO; }"},
+	"log with options":  {corefile: root("log example.com {; class denial error; }; forward . ONE")},
+	"log with a format": {corefile: root("log . {combined}; forward . ONE"), event: "format of log"},
+	"a file that only makes room for a zone": {event: "dummy.hosts is in none",
+		corefile: root("hosts dummy.hosts corp.test {; 192.0.2.7 db.corp.test nas.home; fallthrough; }; forward . ONE")},
+	"two TTLs": {event: "another TTL",
+		corefile: usual + "corp.example {; kubernetes cluster.local {; pods insecure; ttl 300; }; }"},
+	"plugins in another order": {corefile: root(`forward . ONE; hosts {; 192.0.2.7 a.home b.home c.home; fallthrough; }; ` +
+		`template IN A b.home c.home {; answer "{{ .Name }} 5 IN A 192.0.2.8"; }; acl c.home d.home {; block; }; ` +
+		`rewrite name d.home a.home`)},
 	"a view of nobody": {event: "view",
 		corefile: ". {; view far {; expr incidr(client_ip(), '172.16.0.0/12'); }; CLUSTER; forward . TWO; }; " + usual},
 	"a view of the cluster": {event: "view",
@@ -132,5 +145,13 @@ func TestBothServersReadTheSameCorefileAlike(t *testing.T) {
 				t.Errorf("%v\nwant a difference: %v; an Event with %q", o, m.differs, m.event)
 			}
 		})
+	}
+}
+
+func TestPluginsHaveCoreDNSsOrder(t *testing.T) {
+	ours := filter(corefile.Order(), func(name string) bool { return name != "proxy" && name != "k8s_gateway" })
+	theirs := filter(dnsserver.Directives, func(name string) bool { return slices.Contains(ours, name) })
+	if !slices.Equal(ours, theirs) {
+		t.Errorf("minato:  %v\nCoreDNS: %v", ours, theirs)
 	}
 }

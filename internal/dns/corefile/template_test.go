@@ -1,4 +1,4 @@
-package directive
+package corefile
 
 import (
 	"os"
@@ -9,16 +9,17 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns"
+	"minato/internal/dns/directive"
 )
 
 func TestTheErrorOfATemplateHasItsText(t *testing.T) {
-	all, err := Settings{Templates: []Template{{Type: "A", Answers: []string{"{{ .Name }} 60 IN A nowhere"}}}}.Compile()
+	handle, err := Templates{{Type: "A", Answers: []string{"{{ .Name }} 60 IN A nowhere"}}}.Compile()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var name dns.Name
 	name.Parse([]byte("\x01a\x07example\x00"))
-	_, err = all.Of(name.Wire()).Answer(Question{Name: &name, Type: mdns.TypeA})
+	err = handle(&directive.Question{Name: &name, Type: mdns.TypeA}).(*directive.Reply).Err
 	if err == nil || !strings.Contains(err.Error(), `"a.example. 60 IN A nowhere"`) {
 		t.Errorf("got %v", err)
 	}

@@ -1,4 +1,4 @@
-package directive
+package corefile
 
 import (
 	"cmp"
@@ -9,12 +9,13 @@ import (
 	"strings"
 
 	mdns "github.com/miekg/dns"
+
+	"minato/internal/dns/directive"
 )
 
 // Rewrite replaces the name or type of a question, or changes the reply. In replies, records of the new name get the
 // client's name again.
 type Rewrite struct {
-	Server   string
 	Field    RewriteField
 	Match    Match  // of the question's name; not for RewriteType
 	To       string // a name, or what the match becomes; a type; a response code
@@ -118,10 +119,24 @@ type answerRewrite struct {
 	value bool
 }
 
-func (b *Block) addRewrite(r Rewrite) (err error) {
-	out := &rewrite{Rewrite: r, to: strings.ToLower(r.To)}
+// Rewrites are those of a server block. The first one that matches counts, and after one with Continue the next too.
+type Rewrites []Rewrite
+
+// Compile is for directive.Plugin.
+func (rules Rewrites) Compile() (_ directive.Handler, err error) {
+	all := make([]*rewrite, len(rules))
+	for i, r := range rules {
+		if all[i], err = r.compile(); err != nil {
+			return nil, err
+		}
+	}
+	return func(q *directive.Question) directive.Action { return applyRewrites(all, q) }, nil
+}
+
+func (r Rewrite) compile() (out *rewrite, err error) {
+	out = &rewrite{Rewrite: r, to: strings.ToLower(r.To)}
 	if out.match, err = r.Match.compile(); err != nil {
-		return err
+		return nil, err
 	}
 	switch r.Field {
 	case RewriteName:
@@ -132,7 +147,7 @@ func (b *Block) addRewrite(r Rewrite) (err error) {
 		from, ok := mdns.StringToType[strings.ToUpper(r.From)]
 		to, okTo := mdns.StringToType[strings.ToUpper(r.To)]
 		if !ok || !okTo {
-			return fmt.Errorf("rewrite type %s %s: there is no such record type", r.From, r.To)
+			return nil, fmt.Errorf("rewrite type %s %s: there is no such record type", r.From, r.To)
 		}
 		out.from, out.by = int(from), int(to)
 	case RewriteRcode:
@@ -140,26 +155,20 @@ func (b *Block) addRewrite(r Rewrite) (err error) {
 		out.from, err = responseCode(r.From)
 		out.by, errTo = responseCode(r.To)
 		if err := cmp.Or(err, errTo); err != nil {
-			return fmt.Errorf("rewrite rcode: %w", err)
+			return nil, fmt.Errorf("rewrite rcode: %w", err)
 		}
 	}
 	for _, a := range r.Answers {
 		m, err := a.Match.compile()
 		if err != nil {
-			return err
+			return nil, err
 		}
 		out.answers = append(out.answers, answerRewrite{m, strings.ToLower(a.To), a.Value})
 	}
-	b.rewrites = append(b.rewrites, out)
-	return nil
+	return out, nil
 }
 
-// Rewritten is a rewritten question, with the rules that its reply needs.
-type Rewritten struct {
-	Name  string
-	Type  uint16
-	rules []appliedRewrite
-}
+type appliedRewrites []appliedRewrite
 
 // appliedRewrite is a rewrite that matched a question, with the names before and after it.
 type appliedRewrite struct {
@@ -167,28 +176,27 @@ type appliedRewrite struct {
 	before, after string
 }
 
-// Rewrite applies the rules of the block to a question. It returns nil if none matches.
-func (b *Block) Rewrite(q Question) *Rewritten {
-	if len(b.rewrites) == 0 {
-		return nil
-	}
-	out := &Rewritten{Name: q.Name.String(), Type: q.Type}
-	for _, r := range b.rewrites {
+// applyRewrites returns nil if no rule matches.
+func applyRewrites(all []*rewrite, q *directive.Question) directive.Action {
+	out := directive.Rewritten{Name: q.Name.String(), Type: q.Type}
+	var applied appliedRewrites
+	for _, r := range all {
 		before := out.Name
-		if !r.apply(out) {
+		if !r.apply(&out) {
 			continue
 		}
-		if out.rules = append(out.rules, appliedRewrite{r, before, out.Name}); !r.Continue {
+		applied = append(applied, appliedRewrite{r, before, out.Name})
+		if !r.Continue {
 			break
 		}
 	}
-	if len(out.rules) == 0 {
+	if len(applied) == 0 {
 		return nil
 	}
-	return out
+	return &directive.Rewritten{Name: out.Name, Type: out.Type, Restore: applied.restore}
 }
 
-func (r *rewrite) apply(q *Rewritten) bool {
+func (r *rewrite) apply(q *directive.Rewritten) bool {
 	if r.Field == RewriteType {
 		matches := int(q.Type) == r.from
 		if matches {
@@ -203,15 +211,15 @@ func (r *rewrite) apply(q *Rewritten) bool {
 	return ok
 }
 
-// Restore turns the reply to the rewritten question into one to the client's question. It applies the rules to the
+// restore turns the reply to the rewritten question into one to the client's question. It applies the rules to the
 // records, the last rule first. Records that still have the rewritten name get the client's name. CoreDNS does not do
 // that, although resolvers ignore such records.
-func (w *Rewritten) Restore(m *mdns.Msg, client mdns.Question) {
+func (rules appliedRewrites) restore(m *mdns.Msg, client mdns.Question) {
 	rewritten := m.Question[0].Name
 	m.Question[0] = client
 	for _, section := range [][]mdns.RR{m.Answer, m.Ns, m.Extra} {
 		for _, rr := range section {
-			for _, rule := range slices.Backward(w.rules) {
+			for _, rule := range slices.Backward(rules) {
 				rule.change(rr)
 			}
 			if h := rr.Header(); strings.EqualFold(h.Name, rewritten) || strings.EqualFold(h.Name, client.Name) {
@@ -219,7 +227,7 @@ func (w *Rewritten) Restore(m *mdns.Msg, client mdns.Question) {
 			}
 		}
 	}
-	for _, rule := range slices.Backward(w.rules) {
+	for _, rule := range slices.Backward(rules) {
 		if rule.Field == RewriteRcode && m.Rcode == rule.from {
 			m.Rcode = rule.by
 		}

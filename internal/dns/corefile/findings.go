@@ -1,0 +1,50 @@
+package corefile
+
+import (
+	"fmt"
+
+	"minato/internal/model"
+	"minato/internal/text/caddytree"
+)
+
+const (
+	autopathIgnored    model.DNSCode = "AutopathIgnored"
+	clusterTTLShared   model.DNSCode = "ClusterTTLShared"
+	diagnosticsIgnored model.DNSCode = "DiagnosticsIgnored"
+	hostsFileMissing   model.DNSCode = "HostsFileMissing"
+	logFormatIgnored   model.DNSCode = "LogFormatIgnored"
+)
+
+// harmless lists the warnings after which clients still get the same addresses, each with its text for the reference.
+var harmless = map[model.DNSCode]string{
+	autopathIgnored:    "`autopath @kubernetes` has no effect; clients [search by themselves](#autopath-and-ndots)",
+	clusterTTLShared:   "two `kubernetes` directives differ in their TTL; the lowest one holds for all",
+	diagnosticsIgnored: "a plugin for diagnostics, such as `trace`, has no effect",
+	hostsFileMissing: "the file of `hosts` is in no ConfigMap, and CoreDNS's pod mounts none at its path. " +
+		"A file in a custom image is not seen",
+	logFormatIgnored: "`log` has a format, but minato writes its own",
+}
+
+// Harmless reports whether a warning is only a difference. All others block a move.
+func Harmless(p model.DNSProblem) bool { return harmless[p.Code] != "" }
+
+// warn reports a part of the Corefile that has no effect, or not the one that it has with CoreDNS.
+func (r *reader) warn(l *line, format string, v ...any) {
+	r.warnOf(l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
+}
+
+// warnOf is warn with a code or advice.
+func (r *reader) warnOf(l *line, p model.DNSProblem) { r.report(&r.c.Warnings, l, p) }
+
+// note reports a part of the Corefile that works as it was meant, but would not with CoreDNS.
+func (r *reader) note(l *line, format string, v ...any) {
+	r.report(&r.c.Notes, l, model.DNSProblem{Text: fmt.Sprintf(format, v...)})
+}
+
+// report adds a problem once: a server block is read again for each of its zones.
+func (r *reader) report(to *[]model.DNSProblem, l *line, p model.DNSProblem) {
+	p.File, p.Text = l.file, l.errorf("%s", p.Text).Error()
+	if !r.warned[p] && (!r.builtin || l.file != caddytree.Main) {
+		*to, r.warned[p] = append(*to, p), true
+	}
+}

@@ -1,0 +1,16 @@
+package corefile
+
+import "strings"
+
+var loadbalancePlugin = plugin{name: "loadbalance", read: (*reader).loadbalance,
+	doc: "shuffles the addresses from `hosts`, `template` and upstreams; its options are not supported. The " +
+		"addresses of the cluster's names always rotate"}
+
+// loadbalance shuffles the addresses in answers. Those of the cluster's names always rotate.
+func (r *reader) loadbalance(l *line) error {
+	if args := strings.Join(l.words[1:], " "); args != "" && args != "round_robin" || len(l.block) > 0 {
+		r.warn(l, "the options of loadbalance are not supported, so they have no effect")
+	}
+	r.current().Shuffle = true
+	return nil
+}

@@ -1,0 +1,100 @@
+package corefile
+
+import (
+	"encoding/binary"
+	"log/slog"
+	"slices"
+	"strings"
+
+	mdns "github.com/miekg/dns"
+
+	"minato/internal/dns/directive"
+	"minato/internal/model"
+)
+
+var errorsPlugin = plugin{name: "errors", read: (*reader).errors, repetition: joined,
+	doc: "logs the queries that no upstream has answered, collected over 5 seconds"}
+
+func (r *reader) errors(*line) error {
+	r.c.Server.LogErrors = true
+	return nil
+}
+
+var logPlugin = plugin{name: "log", read: (*reader).log,
+	doc: "names and `class`. Each line has the name, type, client and response code; a format has no effect"}
+
+// logRules are those of a server block. The first one whose zones have a name decides.
+type logRules []logRule
+
+type logRule struct {
+	Zones   directive.Zones
+	Classes []string // empty: all
+}
+
+// log reads "log [NAMES...] [FORMAT]". As with CoreDNS, a single argument is a name.
+func (r *reader) log(l *line) error {
+	names := l.words[1:]
+	if last := len(names) - 1; last >= 0 && strings.Contains(names[last], "{") {
+		r.warnOf(l, model.DNSProblem{Code: logFormatIgnored, Text: "the format of log has no effect: minato has its own"})
+		names = names[:max(last, 1)]
+	} else if last < 0 {
+		names = []string{"."}
+	}
+	var rule logRule
+	for _, name := range names {
+		zones, _ := directive.ParseZones([]string{name}) // as with CoreDNS, an invalid name matches no query
+		rule.Zones = append(rule.Zones, zones...)
+	}
+	for _, s := range l.block {
+		if s.words[0] != "class" {
+			r.warn(s, "option %q of log is not supported, so it has no effect", s.words[0])
+			continue
+		}
+		for _, class := range s.words[1:] {
+			if !slices.Contains([]string{"success", "denial", "error", "all"}, class) {
+				r.warn(s, "log: class %q is not success, denial, error or all, so it has no effect", class)
+			}
+			rule.Classes = append(rule.Classes, class)
+		}
+	}
+	if slices.Contains(rule.Classes, "all") {
+		rule.Classes = nil
+	}
+	all := configOf(r, "log", new(logRules))
+	*all = append(*all, rule)
+	return nil
+}
+
+// Compile is for directive.Plugin.
+func (all logRules) Compile() (directive.Handler, error) {
+	observer := directive.Observer(all.write)
+	return func(*directive.Question) directive.Action { return observer }, nil
+}
+
+func (all logRules) write(log *slog.Logger, q *directive.Question, reply []byte) {
+	class, rcode := classify(reply)
+	wanted := func(rule logRule) bool { return len(rule.Classes) == 0 || slices.Contains(rule.Classes, class) }
+	if !slices.ContainsFunc(all, wanted) { // spares most queries the comparison of names
+		return
+	}
+	i := slices.IndexFunc(all, func(rule logRule) bool { return rule.Zones.Has(q.Name.Wire()) })
+	if i >= 0 && wanted(all[i]) {
+		log.Info("dns: question", "name", q.Name.String(), "type", mdns.Type(q.Type).String(), "client", q.Client,
+			"rcode", mdns.RcodeToString[rcode])
+	}
+}
+
+// classify reads the header of a reply. A dropped query has the response code -1.
+func classify(reply []byte) (class string, rcode int) {
+	if len(reply) == 0 {
+		return "error", -1
+	}
+	rcode = int(reply[3] & 15)
+	switch answers := binary.BigEndian.Uint16(reply[6:]); {
+	case rcode == mdns.RcodeSuccess && answers > 0:
+		return "success", rcode
+	case rcode == mdns.RcodeSuccess || rcode == mdns.RcodeNameError:
+		return "denial", rcode
+	}
+	return "error", rcode
+}

@@ -1,0 +1,51 @@
+package directive
+
+import (
+	mdns "github.com/miekg/dns"
+
+	"minato/internal/dns/forward"
+)
+
+// Server has the settings of a server block as a whole.
+type Server struct {
+	Zone    string
+	Cache   *forward.Caching // nil: TTLs stay as they are
+	Shuffle bool             // the addresses of names outside the cluster come in random order
+	Renames bool             // a plugin rewrites the names of queries
+	Empty   bool             // it has no directive
+}
+
+// A block without a Server answers all of the cluster's names, as there is no Corefile to say which.
+var (
+	implicit     = Server{Empty: true}
+	wholeCluster ClusterLookup
+)
+
+// Block is a compiled server block.
+type Block struct {
+	Chain []Link
+
+	zone   string // wire
+	server *Server
+	routes []*Route
+}
+
+// Shuffles reports whether the block has a loadbalance directive.
+func (b *Block) Shuffles() bool { return b.server.Shuffle }
+
+// Unanswered is the response code for a query that has passed the whole chain.
+func (b *Block) Unanswered() int {
+	if b.server.Empty {
+		return mdns.RcodeRefused
+	}
+	return mdns.RcodeServerFailure
+}
+
+// LimitTTLs gives the records of a reply the TTL that the block's cache would give them.
+func (b *Block) LimitTTLs(q *Question, r *Reply) {
+	if b.server.Cache == nil || len(b.server.Cache.Zones) == 0 {
+		return
+	}
+	b.server.Cache.Apply(&mdns.Msg{MsgHdr: mdns.MsgHdr{Rcode: r.Rcode}, Answer: r.Answer, Ns: r.Ns, Extra: r.Extra,
+		Question: []mdns.Question{{Name: q.Name.String(), Qtype: q.Type}}})
+}

@@ -1,0 +1,76 @@
+package directive
+
+import (
+	"fmt"
+	"iter"
+
+	"minato/internal/dns"
+	"minato/internal/dns/forward"
+)
+
+// Pool is a *forward.Pool. As an interface, it keeps the forwarder with its sockets and metrics out of programs that
+// only read a Corefile.
+type Pool interface {
+	Cached(forward.Question) *forward.Answer
+	Ask(forward.Question, forward.Client, func(*forward.Answer))
+	Usable() bool
+	Close()
+}
+
+// Route is a compiled forward.Rule.
+type Route struct {
+	forward.Rule
+	Pool Pool // not set by Compile
+
+	zone   string // wire
+	except Zones
+}
+
+func (b *Block) addRoute(r forward.Rule) error {
+	zone, ok := dns.ParseName(r.Zone)
+	if !ok {
+		return fmt.Errorf("forward %q: not a domain name", r.Zone)
+	}
+	except, err := ParseZones(r.Except)
+	if err != nil {
+		return fmt.Errorf("forward %s: except: %w", r.Zone, err)
+	}
+	// A rewritten name that comes back may belong to another block, unless this one has all names.
+	r.MayLeadBack = b.zone != "\x00" && b.server.Renames
+	b.routes = append(b.routes, &Route{Rule: r, zone: zone, except: except})
+	return nil
+}
+
+// Routes returns the routes of all blocks.
+func (c *Blocks) Routes() iter.Seq[*Route] {
+	return func(yield func(*Route) bool) {
+		for _, b := range c.blocks {
+			for _, r := range b.routes {
+				if !yield(r) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Route finds the route of a name in wire format, nil when there is none.
+func (c *Blocks) Route(name []byte) *Route { return c.Of(name).route(name) }
+
+// route finds the block's route for a wire name, nil when there is none. As with CoreDNS, an exception never holds
+// for the name of the route's own zone.
+func (b *Block) route(name []byte) *Route {
+	for _, r := range b.routes {
+		if string(name) == r.zone || within(name, r.zone) && !r.except.Has(name) {
+			return r
+		}
+	}
+	return nil
+}
+
+func (b *Block) forward(q *Question) Action {
+	if r := b.route(q.Name.Wire()); r != nil {
+		return r
+	}
+	return nil
+}
