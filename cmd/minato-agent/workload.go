@@ -40,6 +40,8 @@ func workloadFlags(fs *flag.FlagSet, w *agent.Workload) {
 		"the pods of --workload=ingress have the host ports 80 and 443")
 	fs.BoolVar(&w.ClaimQueries, "claim-queries", false,
 		"let a pod of --workload=dns take the label k8s-app=kube-dns at its start, if no other program has it")
+	fs.BoolVar(&w.WatchPods, "dns-watch-pods", false,
+		`let a pod of --workload=dns watch all pods, for "pods verified" in the Corefile`)
 	fs.BoolVar(&w.CreateCRDs, "create-pool-crds", false,
 		"let --workload=controller create the CRDs of pools and of BGP that the cluster lacks")
 }
@@ -49,10 +51,10 @@ var (
 	allPods = []string{"workload", "config", "kubeconfig", "api-server", "node-name", "cluster-domain",
 		"metrics-address", "agent-namespace"}
 	onlyIngressPods = []string{"ingress-class", "ingress-service", "ingress-host-ports"}
-	onlyPods        = slices.Concat(onlyIngressPods, []string{"create-pool-crds", "claim-queries"})
+	onlyPods        = slices.Concat(onlyIngressPods, []string{"create-pool-crds", "claim-queries", "dns-watch-pods"})
 	flagsOfPods     = map[string][]string{
 		"controller": {}, // it has the file of the agents, so no flag is a mistake
-		"dns":        slices.Concat(allPods, []string{"dns-clients", "state-dir", "claim-queries"}),
+		"dns":        slices.Concat(allPods, []string{"dns-clients", "state-dir", "claim-queries", "dns-watch-pods"}),
 		"ingress": slices.Concat(allPods, onlyIngressPods, []string{"take-over-class", "take-over-configmap", "share-hosts",
 			"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
 			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name"}),
@@ -104,7 +106,8 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		pod.Addrs = append(pod.Addrs, a)
 	}
 	if cfg.Workload.Name == "dns" {
-		pod.DNS = &workload.DNS{Clients: cfg.DNS.Clients, Claims: cfg.Workload.ClaimQueries}
+		pod.DNS = &workload.DNS{Clients: cfg.DNS.Clients, Claims: cfg.Workload.ClaimQueries,
+			WatchPods: cfg.Workload.WatchPods}
 		return pod, nil
 	}
 	i := workload.Ingress{Class: cfg.Workload.IngressClass, IngressPods: cfg.Workload.IngressPods,

@@ -53,6 +53,7 @@ dns:
   enabled: true
   serve: false # for a cluster without CoreDNS: give the pods the label k8s-app=kube-dns at once
   clusterIP: "" # for a cluster without the Service kube-dns: create it with this address, the kubelets' clusterDNS
+  watchPods: false # for `pods verified` in the Corefile: let the DNS pods list and watch the pods of all namespaces
   replicas: 2
   config: {}
   resources:

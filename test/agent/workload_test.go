@@ -173,6 +173,37 @@ func TestADNSContainerThatRestartsWithoutTheAPIAnswersAsBefore(t *testing.T) {
 	second.awaitStatus("10256/readyz", http.StatusServiceUnavailable) // so a pod that alone lacks the API gets no queries
 }
 
+func TestAForbiddenWatchOfPodsAffectsOnlyTheirNames(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.endpoints(one)
+	w.api.Set(corefile(".:53 {\n autopath @kubernetes\n kubernetes cluster.local {\n pods verified\n }\n}"),
+		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}},
+		&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "db"},
+			Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: "10.244.7.7"}}}})
+	a := w.newAccount()
+	a.forbid("pods")
+	pod := w.startPod(2, a, "--workload=dns", "--dns-watch-pods")
+	pod.awaitStatus("10256/readyz", http.StatusOK)
+	expect := func(name, want string) error {
+		addrs, err := server.Ask(t.Context(), w.node, netip.MustParseAddrPort(pod.addr+":53"), name)
+		if got := fmt.Sprint(addrs, err); got != want {
+			return fmt.Errorf("%s: got %s, want %s", name, got, want)
+		}
+		return nil
+	}
+	if err := cmp.Or(expect(webName, fmt.Sprintf("[%s] <nil>", netip.MustParseAddrPort(vip).Addr())),
+		expect("no.shop.svc.cluster.local", "[] <nil>"),
+		expect("10-244-7-7.shop.pod.cluster.local", "[] SERVFAIL")); err != nil {
+		t.Error(err)
+	}
+	a.forbid("")
+	await(t, func() error {
+		return cmp.Or(expect("10-244-7-7.shop.pod.cluster.local", "[10.244.7.7] <nil>"),
+			expect("10-244-7-8.shop.pod.cluster.local", "[] <nil>"), expect("10-244-7-7.default.pod.cluster.local", "[] <nil>"))
+	})
+}
+
 // silentNodeIsLeftOut checks that a DNS pod follows the Lease of the agents.
 func (w *world) silentNodeIsLeftOut(from load.Source) {
 	slice, nodes := endpointSlice("headless", 8080, "10.244.8.1", "10.244.9.1"), []string{"node8", "node9"}

@@ -198,3 +198,19 @@ func TestDNSAndIngressAreOrdinaryPods(t *testing.T) {
 		}
 	}
 }
+
+func TestDNSReadsAllPodsOnlyOnRequest(t *testing.T) {
+	for values, want := range map[string]bool{"": false, "dns: {watchPods: true}": true} {
+		all := installation{values: values}.objects(t)
+		watches := slices.ContainsFunc(all.rules(t, "kube-system/minato-dns"), func(r rbacv1.PolicyRule) bool {
+			return namesPods(r) && slices.Contains(r.Verbs, "watch")
+		})
+		flagged := false
+		for _, pod := range all.pods() {
+			flagged = flagged || slices.Contains(pod.Spec.Containers[0].Args, "--dns-watch-pods")
+		}
+		if watches != want || flagged != want {
+			t.Errorf("%q: the permission is %t, and the flag %t", values, watches, flagged)
+		}
+	}
+}

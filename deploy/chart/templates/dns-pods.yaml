@@ -7,6 +7,10 @@
   "pod" (dict "dnsPolicy" "Default") "priority" "system-cluster-critical" "spread" "DoNotSchedule"
   "ports" (list (dict "name" "dns" "containerPort" 53 "protocol" "UDP")
     (dict "name" "dns-tcp" "containerPort" 53 "protocol" "TCP") (dict "name" "metrics" "containerPort" 9153)) -}}
+{{- if .Values.dns.watchPods -}}
+  {{- $_ := set $workload "args" (append $workload.args "--dns-watch-pods") -}}
+  {{- $_ := set $workload "reads" (append $workload.reads "pods") -}}
+{{- end -}}
 {{- /* Only pods get the label. On the Deployment, kubeadm would take it for that of CoreDNS. */ -}}
 {{- if .Values.dns.serve -}}
   {{- $_ := set $workload "labels" (dict "k8s-app" "kube-dns") -}}

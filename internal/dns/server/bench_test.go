@@ -98,3 +98,21 @@ func BenchmarkCached(b *testing.B) {
 		out = r.respond(out, q, maxUDP)
 	}
 }
+
+// BenchmarkChain is BenchmarkRespond for a ClusterIP, behind the plugins of common Corefiles.
+func BenchmarkChain(b *testing.B) {
+	for _, c := range []struct{ kind, lines string }{
+		{"kubeadm", ""}, {"k3s", "hosts {; 192.0.2.1 node1; fallthrough; }"}, {"chart", "log {; class error; }"},
+	} {
+		b.Run(c.kind, func(b *testing.B) {
+			s, _ := startServer(b, Config{Table: testTable(b, world())})
+			applyCorefile(b, s, ". {; "+c.lines+"; kubernetes cluster.local in-addr.arpa ip6.arpa; cache 30; }")
+			r := responder{s: s, count: s.newCounters("udp", false)}
+			q, out := pack(b, web()), make([]byte, 0, maxUDP)
+			b.ReportAllocs()
+			for b.Loop() {
+				out = r.respond(out, q, maxUDP)
+			}
+		})
+	}
+}

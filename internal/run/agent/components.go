@@ -15,6 +15,7 @@ type Workload struct {
 	IngressPods  statuswriter.IngressPods
 	CreateCRDs   bool // of the pools
 	ClaimQueries bool
+	WatchPods    bool
 }
 
 // Components are the jobs that agents do. It is a flag.Value with text like "proxy,dns".

@@ -65,6 +65,8 @@ type DNS struct {
 	Clients []netip.Prefix // whose queries are answered, beside those of nodes and pods; none: everybody's
 	File    string         // keeps the names for the next container of the pod; empty: they are not kept
 	Claims  bool           // see statuswriter.API.ClaimQueries
+
+	WatchPods bool // for "pods verified"
 }
 
 // Ingress configures an Ingress pod.
@@ -223,8 +225,17 @@ func awaitAddr(a netip.Addr) {
 }
 
 func (w *workload) addDNS(c *node.Config) (err error) {
-	w.dns, err = node.NewDNS(node.DNSConfig{Node: c.Node, Sockets: c.Sockets, Log: w.Log, Pod: true, Port: 53,
-		Zone: dns.Zone{Domain: w.Domain, Service: model.DNSService}, Clients: w.DNS.Clients, File: w.DNS.File})
+	cfg := node.DNSConfig{Node: c.Node, Sockets: c.Sockets, Log: w.Log, Pod: true, Port: 53,
+		Zone: dns.Zone{Domain: w.Domain, Service: model.DNSService}, Clients: w.DNS.Clients, File: w.DNS.File}
+	if w.DNS.WatchPods {
+		pods := new(kube.PodAddrs)
+		cfg.PodExists, cfg.PodsKnown = pods.Has, pods.Synced
+		w.Run("pod addresses", func(ctx context.Context) error {
+			pods.Run(ctx, w.api.Client)
+			return nil
+		})
+	}
+	w.dns, err = node.NewDNS(cfg)
 	if c.DNS, w.arrivals = w.dns, w.dns.Arrivals; w.DNS.Claims {
 		c.Ready = w.claimQueries()
 	}
