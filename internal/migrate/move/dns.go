@@ -30,7 +30,7 @@ type dns struct {
 
 func (m *mover) planDNS() (plan, error) {
 	d := dns{deployments{m}, m.cluster.CoreDNS(), m.cluster.MinatoDNS()}
-	p := plan{try: d.tryMinato, route: d.route}
+	p := plan{try: d.tryMinato, route: d.route, advice: d.chartAdvice()}
 	switch {
 	case m.Direction == Switch &&
 		(d.own == nil || survey.Replicas(d.own) == 0 && d.own.Annotations[beforeAnnotation] == ""):
@@ -47,10 +47,11 @@ func (m *mover) planDNS() (plan, error) {
 			p.agents = append(p.agents, route{s.Name, s.Spec.Selector, s.Spec.Ports, s.Spec.TrafficDistribution})
 		}
 	}
+	selected := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWidening)
 	p.from, p.to = m.orient(
 		program{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool { return survey.Replicas(o) > 0 }),
 			d.startCoreDNS, d.stopCoreDNS},
-		program{survey.DNSName, m.cluster.MinatoGetsQueries(), d.startMinato, d.stopMinato})
+		program{survey.DNSName, selected && m.cluster.MinatoGetsQueries(), d.startMinato, d.stopMinato})
 	return p, nil
 }
 
@@ -82,17 +83,20 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 
 func (d dns) startMinato(ctx context.Context) error {
 	d.say("dns: giving queries to all pods of %s", survey.DNSName)
-	return d.rollOut(ctx, d.own, func(o *appsv1.Deployment) error {
+	if err := d.rollOut(ctx, d.own, func(o *appsv1.Deployment) error {
 		metav1.SetMetaDataLabel(&o.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSValue)
 		return restoreReplicas(o)
-	})
+	}); err != nil {
+		return err
+	}
+	return d.widenSelectors(ctx)
 }
 
 // stopMinato ends the pods that get queries, and only then starts pods without the label. A proxy loses the answers
 // that are under way while it moves UDP flows, and pods that start meanwhile make the answers slow.
 func (d dns) stopMinato(ctx context.Context) error {
 	if d.own == nil {
-		return nil
+		return d.handBack(ctx)
 	}
 	pods, err := fetch(ctx, d.env, "list the pods of "+survey.DNSName, func() ([]corev1.Pod, error) {
 		return d.podsOf(ctx, d.own)
@@ -112,7 +116,10 @@ func (d dns) stopMinato(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	return d.editDeployment(ctx, d.own, disown)
+	if err := d.editDeployment(ctx, d.own, disown); err != nil {
+		return err
+	}
+	return d.handBack(ctx)
 }
 
 // tryCoreDNS starts one pod of CoreDNS, and verifies it.

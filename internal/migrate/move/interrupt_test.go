@@ -51,7 +51,7 @@ func TestAnInterruptionAtEveryStep(t *testing.T) {
 		component survey.Component
 		pairs     [][2]Direction
 	}{
-		{"plain", survey.Proxy, everyPair}, {"plain", survey.DNS, everyPair},
+		{"plain", survey.Proxy, everyPair}, {"plain", survey.DNS, everyPair}, {"CoreDNS's chart", survey.DNS, everyPair},
 		{"moved to the agents by hand", survey.DNS, everyPair[:3]},
 		{"with a pool", survey.Proxy, [][2]Direction{everyPair[1], everyPair[3]}},
 	} {

@@ -89,6 +89,8 @@ type plan struct {
 	route  func(context.Context, []route) error
 	// byNode, if set, makes the whole move, and undoes only the step that fails.
 	byNode func(context.Context, *entry) error
+	// advice says what the user has to do after the move.
+	advice []string
 }
 
 // Run moves the components one after another. If one fails, it is undone, and those before it stay moved. If ctx ends,
@@ -207,6 +209,9 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 	}
 	if err == nil {
 		m.say("%s: done; %s serves", part, p.to.name)
+		for _, text := range p.advice {
+			m.say("%s: now %s", part, text)
+		}
 		return m.journal.finish(ctx, part, p, e)
 	}
 	if ctx.Err() != nil {

@@ -23,6 +23,8 @@ const (
 	reverted = "kube-proxy kube-proxy kube-proxy coredns"
 )
 
+const chartLabels = "labels: {helm.sh/chart: coredns-1.46.2, app.kubernetes.io/instance: dns}"
+
 // layouts are replacements in testdata/cluster.yaml.
 var layouts = map[string][]string{
 	"plain": nil,
@@ -31,6 +33,11 @@ var layouts = map[string][]string{
 			"selector: {app.kubernetes.io/name: minato-agent}",
 		"replicas: 3", "replicas: 0", "--target=", "--other=",
 		"nodeSelector: {os: linux}", `nodeSelector: {os: linux, kube-proxy: "off"}`,
+	},
+	"CoreDNS's chart": {
+		"{k8s-app: kube-dns}", "{k8s-app: kube-dns, app.kubernetes.io/name: coredns, app.kubernetes.io/instance: dns}",
+		"coredns, namespace: kube-system", "coredns, namespace: kube-system, " + chartLabels,
+		"kube-dns, namespace: kube-system", "kube-dns, namespace: kube-system, " + chartLabels,
 	},
 	"with a pool": {"# more", "---\n{apiVersion: v1, kind: ConfigMap, " +
 		"metadata: {name: config, namespace: metallb-system}, data: {config: 'address-pools: []'}}"},
@@ -90,6 +97,27 @@ func TestSwitchAndRevert(t *testing.T) {
 	})
 }
 
+func TestCoreDNSsChartGetsItsSelectorBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, layouts["CoreDNS's chart"]...)
+		w.components = []survey.Component{survey.DNS}
+		before := w.state()
+		w.run(Switch)
+		if now := w.state(); !strings.HasSuffix(now["serving"], " minato-dns") ||
+			!strings.Contains(now["Service kube-dns"], `"selector":{"k8s-app":"kube-dns"}`) {
+			t.Errorf("after the switch: %v", now)
+		}
+		w.run(Revert)
+		same(t, w, before, w.state())
+		for _, want := range []string{"now give the Helm release dns the values `{replicaCount: 0, " +
+			"service: {selector: {k8s-app: kube-dns}}, autoscaler: {enabled: false}}`", "its former values"} {
+			if !strings.Contains(w.log.String(), want) {
+				t.Errorf("the output lacks %q:\n%s", want, &w.log)
+			}
+		}
+	})
+}
+
 func TestAFailedMoveIsUndone(t *testing.T) {
 	for _, c := range []struct {
 		layout    string
@@ -105,6 +133,8 @@ func TestAFailedMoveIsUndone(t *testing.T) {
 		{"plain", Revert, survey.Proxy, func(w *world) { w.silent = true }, "kube-proxy has no rules"},
 		{"plain", Revert, survey.DNS, func(w *world) { w.broken = "coredns" }, "pod coredns-"},
 		{"plain", Revert, survey.DNS, func(w *world) { w.stuck = "coredns" }, "is not ready"},
+		{"CoreDNS's chart", Switch, survey.DNS, func(w *world) { w.broken = survey.DNSName }, "pod minato-dns-"},
+		{"CoreDNS's chart", Revert, survey.DNS, func(w *world) { w.broken = "coredns" }, "pod coredns-"},
 		{"with a pool", Revert, survey.Proxy, func(w *world) { w.broken = kubeProxy }, "n2 without minato-agent"},
 		{"moved to the agents by hand", Switch, survey.DNS, func(w *world) { w.broken = survey.DNSName }, "is worse"},
 	} {

@@ -2,7 +2,6 @@ package survey
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -10,11 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"minato/internal/dns/corefile"
-	"minato/internal/dns/forward"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/kube"
 )
 
 // dnsLabels returns the labels of minato's DNS pods after the switch.
@@ -95,7 +91,7 @@ func (w *Workloads) missesMinato(s *corev1.Service) string {
 	if SelectsAgents(s) { // the switch sets its selector and ports
 		return ""
 	}
-	if !Selects(s, w.dnsLabels()) {
+	if !Selects(s, w.dnsLabels()) && !w.NeedsWidening(s) {
 		return "its selector is {" + labels.Set(s.Spec.Selector).String() + "}"
 	}
 	for _, p := range s.Spec.Ports {
@@ -139,19 +135,6 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 	}
 }
 
-// dnsConfig returns the files that minato's DNS would read.
-func (m ConfigMaps) dnsConfig() *model.DNSConfig {
-	main := m.Data(System, source.DNSConfigName)
-	if main == nil { // the user will copy this one
-		main = m.Data(System, source.RKE2DNSConfigName)
-	}
-	config := &model.DNSConfig{Corefile: main["Corefile"], Custom: map[string]string{}}
-	maps.Copy(config.Custom, main)
-	maps.Copy(config.Custom, m.Data(System, source.DNSConfigCustomName))
-	delete(config.Custom, "Corefile")
-	return config
-}
-
 // getsQueries reports whether a Deployment has pods that the DNS Service selects.
 func getsQueries(d *appsv1.Deployment) bool {
 	return d != nil && Replicas(d) > 0 && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue
@@ -164,31 +147,4 @@ func (c *Cluster) MinatoGetsQueries() bool {
 		slices.ContainsFunc(c.MinatoPods.podsOf(DNSName), func(p *corev1.Pod) bool {
 			return p.Labels[model.DNSLabel] == model.DNSValue
 		})
-}
-
-// checkCorefile reports the lines that minato does not carry out. Clients would get other answers, so these lines block
-// until minato has replaced CoreDNS.
-func checkCorefile(c *checker) {
-	config := c.ConfigMaps.dnsConfig()
-	if config.Corefile == "" && len(config.Custom) == 0 {
-		return
-	}
-	level, advice := Blocks, "remove it, with its block if it has one, or switch with --force if you can do without it"
-	if c.MinatoGetsQueries() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
-		level, advice = Differs, "if you need it, go back with `minato migrate cluster --revert dns`"
-	}
-	parsed, err := corefile.Parse(config.Corefile, config.Custom, corefile.Host{
-		Domain: kube.DomainIn(config.Corefile, config.Custom), NoPods: true, Pod: true,
-		Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"},
-	})
-	if err != nil {
-		c.add(level, DNS, "corefile", "minato cannot use the Corefile: "+err.Error(), "correct it in its ConfigMap")
-		return
-	}
-	for _, p := range parsed.Warnings {
-		c.add(level, DNS, "corefile", p.Text, advice)
-	}
-	for _, p := range parsed.Notes {
-		c.add(Differs, DNS, "corefile", p.Text, "")
-	}
 }

@@ -10,6 +10,7 @@ import (
 	"text/tabwriter"
 
 	"minato/internal/inspect/report"
+	"minato/internal/model"
 	"minato/internal/text/plural"
 )
 
@@ -64,6 +65,8 @@ type Finding struct {
 	Topic     string    `json:"topic"`           // a fixed word, for scripts
 	Text      string    `json:"text"`
 	Advice    string    `json:"advice,omitempty"`
+
+	Code model.DNSCode `json:"code,omitempty"` // of a harmless finding about the Corefile
 }
 
 func (f Finding) String() string { return strings.TrimSuffix(f.Text+"; "+f.Advice, "; ") }
@@ -86,7 +89,7 @@ func Check(cluster *Cluster) Report {
 	for _, check := range []func(checker *checker){
 		checkKubeProxy, checkOtherProxies, checkNodes, checkDNS, checkCorefile, checkLoadBalancers, checkAllocation,
 		checkBalancerSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato, checkKubeProxyAlert,
-		checkJobs,
+		checkCoreDNSCharts, checkJobs,
 	} {
 		check(&c)
 	}
@@ -109,7 +112,8 @@ func Check(cluster *Cluster) Report {
 }
 
 func (c *checker) add(level Level, component Component, topic, text, advice string) {
-	c.report.Findings = append(c.report.Findings, Finding{level, component, "", topic, text, advice})
+	c.report.Findings = append(c.report.Findings,
+		Finding{Level: level, Component: component, Topic: topic, Text: text, Advice: advice})
 }
 
 // addFor adds a finding about some objects, unless there are none. Their names take the place of %s in the text.

@@ -84,6 +84,16 @@ func TestFindings(t *testing.T) {
 	}
 	servingDNS := object("apps/v1", "Deployment", "kube-system", "minato-dns",
 		"spec: {replicas: 2, template: {metadata: {labels: {k8s-app: kube-dns}}, spec: {containers: [{}]}}}")
+	const fromFlux = "helm.sh/chart: coredns-1.46.2, helm.toolkit.fluxcd.io/name: dns, " +
+		"helm.toolkit.fluxcd.io/namespace: flux"
+	chart := []string{"system, labels: {k8s-app: kube-dns", "system, labels: {" + fromFlux,
+		"kube-dns, namespace: kube-system", "kube-dns, namespace: kube-system, labels: {" + fromFlux + "}",
+		"selector: {k8s-app: kube-dns", "selector: {vendor: coredns, k8s-app: kube-dns"}
+	hosts := func(file, pod string) []string {
+		return []string{"loop", "hosts " + file, "[{name: coredns}], volumes: [", "[{name: coredns, volumeMounts: " +
+			"[{name: config, mountPath: /etc/coredns}, {name: node, mountPath: /node/}]}], " + pod +
+			"volumes: [{name: node, hostPath: {path: /etc}}, "}
+	}
 	for name, c := range map[string]struct {
 		replace []string
 		more    string
@@ -163,7 +173,28 @@ func TestFindings(t *testing.T) {
 		"a Corefile in Latin-1": {replace: []string{"data:\n  Corefile: |", // ". {\n etcd # \xfc\n}"
 			"binaryData: {Corefile: LiB7CiBldGNkICMg/Ap9}\nunused:\n  text: |"}, words: "etcd",
 			want: "blocks dns corefile, differs dns corefile"},
-		"pods verified":      {replace: []string{"insecure", "verified"}, want: "blocks dns corefile"},
+		"pods verified": {replace: []string{"insecure", "verified"}, want: "blocks dns corefile",
+			words: "dns.watchPods=true"},
+		"pods verified, and watched": {replace: []string{"insecure", "verified"},
+			more: strings.Replace(servingDNS, "[{}]", "[{args: [--dns-watch-pods, --claim-queries]}]", 1)},
+		"autopath":    {replace: []string{"loop", "autopath @kubernetes"}, want: "differs dns corefile", words: "ndots: 2"},
+		"a zone file": {replace: []string{"loop", "file db corp.test"}, want: "blocks dns corefile", words: "`corp.test`"},
+
+		"hosts without a file":   {replace: hosts("", "")},
+		"hosts with hostAliases": {replace: hosts("", "hostAliases: [{ip: 192.0.2.1}], "), want: "blocks dns corefile"},
+		"hosts with a dummy":     {replace: hosts("dummy.hosts corp.test", ""), want: "differs dns corefile"},
+		"hosts with no such key": {replace: hosts("/etc/coredns/more", ""), want: "differs dns corefile"},
+		"hosts beside a volume":  {replace: hosts("/nodes", ""), want: "differs dns corefile"},
+		"hosts in a volume":      {replace: hosts("node/hosts", ""), want: "blocks dns corefile"},
+		"hosts in a renamed key": {want: "blocks dns corefile", replace: append(hosts("/etc/coredns/more", ""),
+			"configMap: {name: coredns}", "configMap: {name: coredns, items: [{key: a, path: more}]}")},
+
+		"CoreDNS's chart": {replace: chart, want: "differs dns chart", words: "flux suspend helmrelease dns -n flux"},
+		"CoreDNS's chart after the switch": {replace: append(chart[:4:4], "replicas: 2", "replicas: 0"), more: servingDNS,
+			words: "configmap/coredns service/kube-dns helm.sh/resource-policy=keep"},
+		"CoreDNS's chart beside another CoreDNS": {replace: chart, want: "blocks dns service, differs dns chart",
+			more: strings.NewReplacer("minato-dns", "other", "replicas: 2", "replicas: 0").Replace(servingDNS)},
+
 		"another domain":     {replace: []string{"cluster.local", "example.internal"}},
 		"two domains":        {replace: []string{"kubernetes cluster.local", "kubernetes k8s.corp.test cluster.local"}},
 		"another port":       {replace: []string{"targetPort: 53", "targetPort: 1053"}, want: "blocks dns service"},

@@ -1,7 +1,8 @@
-// Coredns is CoreDNS with the plugins of kubeadm's Corefile, of NodeLocal DNSCache and of upstream's suites.
+// Coredns is CoreDNS with the plugins of kubeadm's Corefile, of NodeLocal DNSCache and of the tests.
 package main
 
 import (
+	_ "github.com/coredns/coredns/plugin/autopath"
 	_ "github.com/coredns/coredns/plugin/bind"
 	_ "github.com/coredns/coredns/plugin/cache"
 	_ "github.com/coredns/coredns/plugin/errors"
