@@ -121,6 +121,8 @@ func TestDiagnoseSendsTheHeadersOfTheSettingsOnlyToTheHostAndItsTokenServer(t *t
 			w.WriteHeader(http.StatusForbidden)
 		case r.URL.Path == "/token":
 			fmt.Fprint(w, `{"token": "t"}`)
+		case r.Header.Get("Authorization") == "Bearer t" && strings.Contains(r.URL.Path, "twice"):
+			http.Redirect(w, r, "http://"+storage, http.StatusFound)
 		case r.Header.Get("Authorization") == "Bearer t":
 			http.Redirect(w, r, "http://"+storage+"/token", http.StatusFound)
 		case strings.Contains(r.URL.Path, "moved"):
@@ -135,7 +137,7 @@ func TestDiagnoseSendsTheHeadersOfTheSettingsOnlyToTheHostAndItsTokenServer(t *t
 		}
 	})
 	f := folderOf(t, map[string]string{"a.test/hosts.toml": `server = "http://` + server + "\"\nheader.x-key = 'k'"})
-	for image, want := range map[string]string{"a.test/app": storage + " answers 410",
+	for image, want := range map[string]string{"a.test/app": storage + " answers 410", "a.test/twice": storage,
 		"a.test/moved": storage + " answers 410", "a.test/elsewhere": server + " was not checked"} {
 		if got := f.Diagnose(t.Context(), image, authn.Basic{}, noBlob); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s, want %s", image, got, want)

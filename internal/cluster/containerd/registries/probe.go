@@ -73,7 +73,8 @@ func (p probe) send(ctx context.Context, h host) error {
 	direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
 		TLSHandshakeTimeout: probeTimeout, TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: h.certificates,
 			InsecureSkipVerify: local || h.SkipVerify != nil && *h.SkipVerify}}
-	client := &http.Client{Transport: withHeader{direct, h}}
+	inner := withHeader{direct, h, u}
+	client := &http.Client{Transport: inner}
 	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(accepted)}}}
 	response, err := client.Do(request.Clone(ctx))
 	if local && (errors.Is(err, http.ErrSchemeMismatch) || err != nil && u.Port() == "") {
@@ -81,10 +82,7 @@ func (p probe) send(ctx context.Context, h host) error {
 		response, err = client.Do(request.Clone(ctx))
 	}
 	if err == nil && response.StatusCode == http.StatusUnauthorized {
-		if !sameOrigin(response.Request.URL, u) { // no credentials are for the target of a redirect
-			p.login, client.Transport = authn.Basic{}, withHeader{next: direct}
-		}
-		if client.Transport, err = p.authorize(ctx, client.Transport, response); err != nil {
+		if client.Transport, err = p.authorize(ctx, inner, response); err != nil {
 			return err
 		}
 		response, err = client.Do(request.Clone(ctx))
@@ -97,8 +95,7 @@ func (p probe) send(ctx context.Context, h host) error {
 }
 
 // authorize closes a response with the status 401, and returns a transport that meets its challenge.
-func (p probe) authorize(ctx context.Context, inner http.RoundTripper,
-	refusal *http.Response) (http.RoundTripper, error) {
+func (p probe) authorize(ctx context.Context, inner withHeader, refusal *http.Response) (http.RoundTripper, error) {
 	// Ping only parses the challenge here. A real ping would ignore the scheme and the path of the settings.
 	challenge, err := transport.Ping(ctx, name.Registry{}, replay{refusal})
 	if err != nil {
@@ -108,10 +105,16 @@ func (p probe) authorize(ctx context.Context, inner http.RoundTripper,
 	if err != nil {
 		return nil, err
 	}
+	toRealm := withHeader{next: inner.next}
+	if !inner.trusts(refusal.Request.URL) { // no credentials are for the target of a redirect
+		p.login = authn.Basic{}
+	} else if realm, err := url.Parse(challenge.Parameters["realm"]); err == nil {
+		toRealm = withHeader{inner.next, inner.host, realm}
+	}
 	var token *transport.Token
 	if strings.EqualFold(challenge.Scheme, "bearer") {
 		scope := cmp.Or(challenge.Parameters["scope"], "repository:"+p.repository+":pull")
-		if token, err = transport.Exchange(ctx, server, &p.login, inner, []string{scope}, challenge); err != nil {
+		if token, err = transport.Exchange(ctx, server, &p.login, toRealm, []string{scope}, challenge); err != nil {
 			return nil, err
 		}
 		token.Token = cmp.Or(token.AccessToken, token.Token)
@@ -119,28 +122,28 @@ func (p probe) authorize(ctx context.Context, inner http.RoundTripper,
 	return transport.FromToken(server, &p.login, inner, challenge, token)
 }
 
-// withHeader adds the headers of a host's settings, also for its token server, as containerd does.
+// withHeader adds the headers of a host's settings to the requests for one server: the host, or its token server.
 type withHeader struct {
-	next http.RoundTripper
-	host host
+	next   http.RoundTripper
+	host   host
+	server *url.URL // nil: none
 }
 
 func (w withHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Del("Referer") // it may be a signed URL
-	first := r
-	for first.Response != nil {
-		first = first.Response.Request
-	}
 	for key, list := range w.host.Header {
-		if sameOrigin(first.URL, r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets none
+		if w.trusts(r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets none
 			r.Header[http.CanonicalHeaderKey(key)] = list
 		}
 	}
 	return w.next.RoundTrip(r)
 }
 
-func sameOrigin(a, b *url.URL) bool { return a.Scheme == b.Scheme && a.Host == b.Host }
+// trusts reports whether a URL is at the server. A redirect may upgrade to HTTPS.
+func (w withHeader) trusts(u *url.URL) bool {
+	return w.server != nil && u.Host == w.server.Host && (u.Scheme == w.server.Scheme || u.Scheme == "https")
+}
 
 // replay answers a request with a response that has already arrived.
 type replay struct{ response *http.Response }
