@@ -33,6 +33,7 @@ type pooledConn struct {
 	*http2.ClientConn
 	socket   *wire.Backend
 	requests uint32
+	unused   bool // its dial has outlived the request
 	answered bool // so it knows its limit
 	private  bool // until the next response, it takes no further request, and ends with its last one
 	dead     bool // it has left the pool, and ends with its last request
@@ -126,7 +127,7 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.Backend, error)
 		case result <- err:
 		case <-gone:
 			if err == nil {
-				_, _ = p.add(top, &pooledConn{socket: socket}) // after an error, the next request dials again
+				_, _ = p.add(top, &pooledConn{socket: socket, unused: true}) // after an error, the next request dials
 			}
 		}
 	}()
@@ -161,8 +162,12 @@ func (p *connPool) share(private bool) *pooledConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
+		if c.unused && c.State().Closed { // the transport would take one request, to report the error to it
+			continue
+		}
 		if !c.private && (c.answered || c.requests < p.limit.Load()) && c.ReserveNewRequest() {
 			c.requests++
+			c.unused = false
 			return c
 		}
 	}

@@ -77,7 +77,11 @@ func TestAColdBurstLeavesFewConnections(t *testing.T) {
 	awaitPool(t, c.pool, func() bool { return len(c.pool.conns) == 2 })
 }
 
-func TestADialThatOutlivesItsRequestServesTheNext(t *testing.T) {
+func TestADialThatOutlivesItsRequestServesTheNext(t *testing.T) { outliveRequest(t, false, 1) }
+
+func TestAConnectionThatClosesUnusedFailsNoRequest(t *testing.T) { outliveRequest(t, true, 2) }
+
+func outliveRequest(t *testing.T, closes bool, wantDials int32) {
 	var dials atomic.Int32
 	brief, cancel := context.WithCancel(t.Context())
 	returned := make(chan struct{})
@@ -90,9 +94,13 @@ func TestADialThatOutlivesItsRequestServesTheNext(t *testing.T) {
 	post(brief, c)
 	close(returned)
 	awaitPool(t, c.pool, func() bool { return len(c.pool.conns) == 1 })
+	if conn := c.pool.conns[0]; closes {
+		conn.socket.Close()
+		awaitPool(t, c.pool, func() bool { return conn.State().Closed })
+	}
 	res, err := post(t.Context(), c)
 	res.Body.Close()
-	if err != nil || dials.Load() != 1 {
+	if err != nil || dials.Load() != wantDials {
 		t.Errorf("%d dials, %v", dials.Load(), err)
 	}
 }
