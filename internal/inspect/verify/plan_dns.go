@@ -35,7 +35,9 @@ func (p *insider) names() {
 	if reverse, err := dns.ReverseAddr(service.host); err == nil {
 		p.query("PTR", udp, reverse, dns.TypePTR, name)
 	}
-	p.query("unknown name", udp, p.fullName("unknown")+".", recordType, dns.RcodeToString[dns.RcodeNameError])
+	// In the pod's own namespace, CoreDNS's autopath would ask the upstreams, which may have a wildcard.
+	unknown := "unknown.minato-verify.default.svc." + p.domain + "."
+	p.query("unknown name", udp, unknown, recordType, dns.RcodeToString[dns.RcodeNameError])
 }
 
 func (p *insider) query(what, network, name string, recordType uint16, want ...string) {

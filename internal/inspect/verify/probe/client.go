@@ -189,7 +189,8 @@ func (p Probe) query(c net.Conn) (string, error) {
 	return RecordsAnswer(values...), nil
 }
 
-// RecordsAnswer returns the answer that stands for DNS records with these values.
+// RecordsAnswer returns the answer that stands for DNS records with these values. Duplicates do not count:
+// CoreDNS's autopath repeats a CNAME.
 func RecordsAnswer(values ...string) string {
-	return cmp.Or(strings.Join(slices.Sorted(slices.Values(values)), " "), "no records")
+	return cmp.Or(strings.Join(slices.Compact(slices.Sorted(slices.Values(values))), " "), "no records")
 }

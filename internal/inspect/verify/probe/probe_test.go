@@ -131,6 +131,7 @@ func TestRecordsAreSortedValues(t *testing.T) {
 	c := listenUDP(t)
 	zone := map[string][]string{
 		"alias.": {"CNAME web.", "A 10.0.0.2", "A 10.0.0.1"}, "srv.": {"SRV 0 100 80 web."}, "empty.": {},
+		"autopath.": {"CNAME web.", "CNAME web.", "A 10.0.0.1"},
 	}
 	go dns.ActivateAndServe(nil, c, dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		m, name := new(dns.Msg).SetReply(q), q.Question[0].Name
@@ -145,6 +146,7 @@ func TestRecordsAreSortedValues(t *testing.T) {
 	}))
 	for name, want := range map[string]string{
 		"alias.": "10.0.0.1 10.0.0.2 web.", "srv.": "web.:80", "empty.": "no records", "unknown.": "NXDOMAIN",
+		"autopath.": "10.0.0.1 web.",
 	} {
 		o := observe(t, Probe{Kind: Records, Network: "udp", Address: c.LocalAddr().String(), Name: name, Type: dns.TypeA},
 			time.Minute)
