@@ -72,7 +72,7 @@ func (r *reader) kubernetes(l *line) error {
 			if o.Pods = mode; mode == dns.PodsVerified && r.host.NoPods {
 				r.warnOf(s, model.DNSProblem{
 					Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
-					Advice: "set dns.watchPods=true in the chart's values, which lets minato-dns watch all pods"})
+					Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods"})
 			}
 		case "ttl":
 			if block.TTL, err = number(s, 3600); err != nil {
@@ -157,20 +157,25 @@ func (r *reader) hasCluster(b serverBlock) bool {
 	})
 }
 
+// sharedOptions decide which names exist.
+var sharedOptions = []string{"pods", "endpoint_pod_names", "noendpoints", "namespaces", "ignore"}
+
 // sameOptions warns if a kubernetes directive has other options than an earlier one, because there is only one table
 // of names.
 func (r *reader) sameOptions(l *line) {
 	var options []string
 	for _, s := range l.block {
-		if s.words[0] != "fallthrough" && s.words[0] != "ttl" {
+		if slices.Contains(sharedOptions, s.words[0]) {
 			options = append(options, strings.Join(s.words, " "))
 		}
 	}
 	slices.Sort(options)
-	if text := strings.Join(options, "\n"); r.kubeOption == nil {
+	if text := strings.Join(options, "; "); r.kubeOption == nil {
 		r.kubeOption = &text
 	} else if text != *r.kubeOption {
-		r.warn(l, "an earlier kubernetes has other options: minato combines them, and uses them in all server blocks")
+		r.warnOf(l, model.DNSProblem{
+			Text:   "an earlier kubernetes has other options: minato combines them, and uses them in all server blocks",
+			Advice: "give both the same options; that one has {" + *r.kubeOption + "}, and this one {" + text + "}"})
 	}
 }
 

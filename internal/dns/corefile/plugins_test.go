@@ -71,11 +71,11 @@ func TestOnlyListedWarningsAreHarmless(t *testing.T) {
 		"k8s_external local":             {},
 		"k8s_gateway a.test b.test":      {advice: "`a.test b.test`"},
 
-		"}; corp {; view v {; expr type() == 'A'; }":                        {advice: "`corp`"},
-		"}; corp {; view v {; expr incidr(client_ip(), '10.0.0.0/8'); }":    {advice: "stay with CoreDNS"},
-		"kubernetes cluster.local {; pods verified; }":                      {advice: "dns.watchPods=true"},
-		"kubernetes cluster.local; }; corp {; kubernetes {; ttl 60; }":      {code: clusterTTLShared},
-		"kubernetes cluster.local; }; corp {; kubernetes {; noendpoints; }": {},
+		"}; corp {; view v {; expr type() == 'A'; }":                             {advice: "`corp`"},
+		"}; corp {; view v {; expr incidr(client_ip(), '10.0.0.0/8'); }":         {advice: "stay with CoreDNS"},
+		"kubernetes cluster.local {; pods verified; }":                           {advice: "dns.watchPods=true"},
+		"kubernetes cluster.local; }; corp {; kubernetes {; ttl 60; upstream; }": {code: clusterTTLShared},
+		"kubernetes cluster.local; }; corp {; kubernetes {; noendpoints; }":      {advice: "this one {noendpoints}"},
 	} {
 		c, err := Parse(strings.ReplaceAll(". {; "+lines+"; }", "; ", "\n"), nil, mounting)
 		if err != nil || len(c.Warnings) != 1 {

@@ -27,13 +27,12 @@ func (c *Blocks) resolve(cluster func(string) dns.Resolution, name string, clien
 		return dns.Resolution{}
 	}
 	chain := c.Of([]byte(wire)).Chain
-	r, replied := walk(chain, cluster, name, Question{Type: mdns.TypeA, Client: client})
+	r, _ := walk(chain, cluster, name, Question{Type: mdns.TypeA, Client: client})
 	// The cluster gives both families at once. Of plugins, only records count: many Corefiles just turn IPv6 off.
-	v6, repliedV6 := walk(chain, cluster, name, Question{Type: mdns.TypeAAAA, Client: client})
-	if repliedV6 && (len(v6.Addrs) > 0 || v6.CNAME != "") {
-		if replied {
-			v6.Addrs, v6.CNAME = slices.Compact(append(r.Addrs, v6.Addrs...)), cmp.Or(v6.CNAME, r.CNAME)
-		}
+	v6, replied := walk(chain, cluster, name, Question{Type: mdns.TypeAAAA, Client: client})
+	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
+	if replied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
+		v6.Addrs, v6.CNAME = append(slices.DeleteFunc(r.Addrs, netip.Addr.Is6), v6.Addrs...), cmp.Or(v6.CNAME, r.CNAME)
 		r = v6
 	}
 	if r.CNAME != "" && len(r.Addrs) == 0 && (r.Outside || r.By != "") {

@@ -79,6 +79,14 @@ func newAnswer(m *mdns.Msg, c *Caching) (*Answer, error) {
 // usable reports whether the answer says if the name exists.
 func (a *Answer) usable() bool { return a.Rcode == mdns.RcodeSuccess || a.Rcode == mdns.RcodeNameError }
 
+// fuller returns the answer with more records, or else the later one. The earlier one may be nil.
+func fuller(earlier, later *Answer) *Answer {
+	if earlier != nil && earlier.Answers > later.Answers {
+		return earlier
+	}
+	return later
+}
+
 // Append appends the records with their remaining TTLs to a message that ends with the question.
 func (a *Answer) Append(msg []byte) []byte {
 	moved := len(msg) - a.records

@@ -18,7 +18,7 @@ const (
 	udpSize   = 1232 // of answers; such a packet needs no fragments on any usual link (DNS Flag Day 2020)
 	readSize  = 4096 // of a UDP packet, because some upstreams ignore udpSize; a longer one counts as truncated
 
-	// restTimeout is how long a client over UDP waits for the rest of a truncated answer. A firewall may drop TCP.
+	// restTimeout limits an attempt to get the rest of a truncated answer, because a firewall may drop it.
 	restTimeout = time.Second
 )
 
@@ -29,6 +29,7 @@ type request struct {
 	Question
 	overTCP     bool // the client has asked over TCP
 	edns        bool // with an OPT record
+	ad          bool // the client has set the AD bit
 	again       bool // it was asked before without an answer, so kept connections may be dead
 	noRecursion bool
 }
@@ -36,31 +37,28 @@ type request struct {
 // accepts reports whether an answer ends the search. A client over TCP has no other way to get the rest.
 func (q request) accepts(a *Answer) bool { return !a.Partial || !q.overTCP }
 
-// message returns the query with a random id. Some upstreams drop queries with EDNS or the AD bit, so a retry has
-// neither, unless the client has set DO.
+// message returns the query with a random id. It has the AD bit, because the answer is shared with clients that want
+// to know (RFC 6840, 5.7). Some upstreams drop such queries, so a retry has the client's own bit.
 func (q request) message() *dns.Msg {
 	m := new(dns.Msg).SetQuestion(q.text(), q.Type)
-	m.CheckingDisabled, m.RecursionDesired = q.CheckingDisabled, !q.noRecursion
-	m.AuthenticatedData = !q.again // the answer is shared with clients that want to know (RFC 6840, 5.7)
-	if q.DNSSEC || q.edns && !q.again {
+	m.CheckingDisabled, m.RecursionDesired, m.AuthenticatedData = q.CheckingDisabled, !q.noRecursion, q.ad || !q.again
+	if q.DNSSEC || q.edns {
 		m.SetEdns0(udpSize, q.DNSSEC)
 	}
 	return m
 }
 
-// ask sends the query as the client has: over the same transport, and with or without EDNS. A timeout that is not 0
-// limits each wait for an answer.
+// ask sends the query as the client has: over the same transport, and with or without EDNS. The upstream may drop TCP
+// or EDNS, so a retry starts without them. A timeout that is not 0 limits each wait for an answer.
 func (u *upstream) ask(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
-	send := u.overUDPFirst
-	if u.noUDP || q.overTCP && !u.preferUDP {
+	q.edns = q.edns && !q.again
+	if u.noUDP || q.overTCP && !u.preferUDP && !q.again {
 		m, err := q.negotiate(ctx, u.overStream, timeout)
 		if err == nil || u.noUDP || timedOut(err) { // otherwise, the upstream may serve UDP only
 			return m, err
 		}
-		send = u.overUDP
 	}
-	q.edns = q.edns || q.overTCP // such a client takes a long answer
-	return q.negotiate(ctx, send, timeout)
+	return q.negotiate(ctx, u.overUDPFirst, timeout)
 }
 
 // transport sends a query to an upstream, and returns the answer.
@@ -89,13 +87,20 @@ func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Dur
 	if err != nil || !m.Truncated {
 		return m, err
 	}
-	if !q.overTCP {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, restTimeout)
-		defer cancel()
+	limit := restTimeout
+	if q.overTCP && !q.again {
+		limit = budget - restTimeout
 	}
-	if whole, err := u.overStream(ctx, q, timeout); err == nil {
+	streamCtx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if whole, err := u.overStream(streamCtx, q, timeout); err == nil {
 		return whole, nil
+	}
+	if !q.edns { // it may fit into a larger packet
+		q.edns = true
+		if more, err := u.overUDP(ctx, q, restTimeout); err == nil && len(more.Answer) > len(m.Answer) {
+			return more, nil
+		}
 	}
 	return m, nil
 }

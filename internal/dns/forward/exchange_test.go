@@ -16,6 +16,13 @@ func TestPoorUpstreams(t *testing.T) {
 		rejectsEDNS = dnstest.WithoutEDNS(dnstest.BareHeader(mdns.RcodeFormatError))
 		noTCP       = mock{udp: dnstest.Partial}
 	)
+	fitsWithEDNS := func(w mdns.ResponseWriter, q *mdns.Msg) {
+		if q.IsEdns0() == nil {
+			dnstest.Partial(w, q)
+		} else {
+			dnstest.Long(w, q)
+		}
+	}
 	for _, c := range []struct {
 		name   string
 		client Client
@@ -34,6 +41,11 @@ func TestPoorUpstreams(t *testing.T) {
 		{"has no TCP, but the next one", Client{TCP: true}, []mock{noTCP, {tcp: dnstest.Long}}, "NOERROR 40", 0},
 		{"has neither TCP nor records", Client{TCP: true}, []mock{{udp: truncated}}, "SERVFAIL 0", minPause},
 		{"is silent over TCP", Client{}, []mock{{udp: dnstest.Partial, tcp: dnstest.Silent}}, "NOERROR 10 TC", time.Second},
+		{"needs EDNS in place of TCP", Client{}, []mock{{udp: fitsWithEDNS}}, "NOERROR 40", 0},
+		{"drops the client's TCP", Client{TCP: true}, []mock{{udp: fitsWithEDNS, tcp: dnstest.Silent}}, "NOERROR 40",
+			patience + minPause + restTimeout},
+		{"has more records than others", Client{TCP: true}, []mock{{udp: truncated}, noTCP, {udp: truncated}},
+			"NOERROR 10 TC", minPause},
 		{"cuts a record", Client{}, []mock{{udp: dnstest.CutOff(165), tcp: dnstest.Long}}, "NOERROR 40", 0},
 		{"cuts between records", Client{}, []mock{{udp: dnstest.CutOff(160), tcp: dnstest.Long}}, "NOERROR 40", 0},
 		{"cuts, and has no TCP", Client{}, []mock{{udp: dnstest.CutOff(165)}, first}, "NOERROR 1", 0},
@@ -80,4 +92,15 @@ func TestAMalformedReplyPassesAHealthCheck(t *testing.T) {
 		s.replace(0, first)
 		s.want(p, "a.example.", "192.0.2.1 0", 0)
 	})
+}
+
+func TestARetryHasTheClientsADBit(t *testing.T) {
+	for _, want := range []bool{true, false} {
+		simulate(t, fmt.Sprint(want), func(s *simulation) {
+			s.askAs(Client{AD: want}, s.pool(Rule{}, silent), "a.example.")
+			if sent := s.received(mdns.TypeA); !sent[0].AuthenticatedData || sent[1].AuthenticatedData != want {
+				s.t.Errorf("the upstream got %v", sent)
+			}
+		})
+	}
 }

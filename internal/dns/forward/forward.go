@@ -50,6 +50,7 @@ type Client struct {
 	Addr netip.Addr
 	TCP  bool
 	EDNS bool // its query has an OPT record
+	AD   bool
 }
 
 // Config is what a Forwarder needs.
@@ -166,7 +167,7 @@ func (p *Pool) Ask(q Question, client Client, deliver func(*Answer)) {
 	if now == nil {
 		p.usage.addWaiters(client.Addr, 1)
 		if l == nil {
-			l = f.start(p, request{Question: q, overTCP: client.TCP, edns: client.EDNS})
+			l = f.start(p, request{Question: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
 		}
 		l.waiting = append(l.waiting, waiter{client.Addr, deliver})
 	}
@@ -192,7 +193,7 @@ func (f *Forwarder) renew(p *Pool, q Question) {
 	defer f.mu.Unlock()
 	if f.lookups[lookupKey{key: key{q, p}}] == nil && p.usage.lookups < (p.maxLookups()+1)/2 && !f.ended {
 		f.metrics.renewed.Inc()
-		f.start(p, request{Question: q, edns: true})
+		f.start(p, request{Question: q, edns: true, ad: true})
 	}
 }
 

@@ -53,7 +53,7 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 			continue
 		}
 		if !q.accepts(a) {
-			partial = a
+			partial = fuller(partial, a)
 			attempts--
 			continue
 		}

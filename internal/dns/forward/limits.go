@@ -13,9 +13,8 @@ const (
 	maxLookups = 1000   // different queries in progress, unless the Rule has MaxConcurrent
 	maxWaiters = 10_000 // clients' queries that wait for them
 
-	// clientShare lets a client have this many waiting queries for each free place. One client can fill four fifths of
-	// a limit in a burst, and several flooding ones still leave room.
-	clientShare = 4
+	// Any client may fill a limit up to burstPercent. The rest is for clients that have less than sharePercent of it.
+	burstPercent, sharePercent = 70, 5
 )
 
 // usage is what a Pool has in progress. Forwarder.mu guards it.
@@ -40,18 +39,18 @@ func (p *Pool) maxSockets() int64 { return 2 * int64(p.maxLookups()) }
 
 // admit returns the rejection of a query, or nil if there is room for it. Forwarder.mu is held.
 func (p *Pool) admit(client netip.Addr, newLookup bool) *Answer {
-	limit, free := maxWaiters, maxWaiters-p.usage.waiters
-	if free <= 0 {
-		return p.reject(dns.RcodeServerFailure, fmt.Sprintf("%d waiting queries", limit))
-	}
-	if left := p.maxLookups() - p.usage.lookups; newLookup && left < free {
-		limit, free = p.maxLookups(), left
+	aboveShare := func(used, limit int) bool { // loopback asks for all clients
+		return 100*used >= burstPercent*limit && 100*p.usage.clients[client] >= sharePercent*limit && !client.IsLoopback()
 	}
 	switch {
-	case free <= 0:
+	case newLookup && p.usage.lookups >= p.maxLookups():
 		return p.rejectLookup()
-	case p.usage.clients[client] >= clientShare*free && !client.IsLoopback(): // loopback asks for all clients
-		return p.reject(dns.RcodeServerFailure, fmt.Sprintf("one client's share of %d concurrent queries", limit))
+	case newLookup && aboveShare(p.usage.lookups, p.maxLookups()):
+		return p.reject(dns.RcodeServerFailure, fmt.Sprintf("one client's share of max_concurrent %d", p.maxLookups()))
+	case p.usage.waiters >= maxWaiters:
+		return p.reject(dns.RcodeServerFailure, fmt.Sprintf("%d waiting queries", maxWaiters))
+	case aboveShare(p.usage.waiters, maxWaiters):
+		return p.reject(dns.RcodeServerFailure, fmt.Sprintf("one client's share of %d waiting queries", maxWaiters))
 	}
 	return nil
 }

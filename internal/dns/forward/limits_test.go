@@ -36,8 +36,8 @@ func TestABurstIsAnsweredUpToALimitThatHasAName(t *testing.T) {
 		rejection                              string
 	}{
 		{pod(1), 1000, 600, 600, 600, ""},
-		{pod(1), 1000, 900, 900, 800, "SERVFAIL one client's share of 1000 concurrent queries"},
-		{pod(1), 0, 9000, 1, 8000, "SERVFAIL one client's share of 10000 concurrent queries"},
+		{pod(1), 1000, 900, 900, 700, "SERVFAIL one client's share of max_concurrent 1000"},
+		{pod(1), 0, 9000, 1, 7000, "SERVFAIL one client's share of 10000 waiting queries"},
 		{pod(1), 3, 5, 5, 3, "REFUSED max_concurrent 3"},
 		{loopback, 0, 1001, 1001, 1000, "SERVFAIL max_concurrent 1000 (the default)"},
 		{loopback, 0, 10_001, 1, 10_000, "SERVFAIL 10000 waiting queries"},
@@ -68,10 +68,10 @@ func TestFloodingClientsLeaveRoomForAnother(t *testing.T) {
 	for _, names := range []int{1, maxWaiters} {
 		simulate(t, fmt.Sprint(names, " names"), func(s *simulation) {
 			p := s.pool(Rule{}, mock{udp: late(time.Second/2, first.udp)})
-			for i := range 3 {
+			for i := range 6 {
 				burst(p, pod(i), maxWaiters, names)
 			}
-			if got := burst(p, pod(9), 5, 5)(); got["NOERROR "] != 5 {
+			if got := burst(p, pod(9), 50, 50)(); got["NOERROR "] != 50 {
 				s.t.Errorf("got %v", got)
 			}
 		})

@@ -125,10 +125,7 @@ func (r *race) await(ctx context.Context, wait time.Duration) *Answer {
 			return got.a
 		}
 		if got.err == nil {
-			r.refused = append(r.refused, got.of.u)
-			if r.last == nil || !r.last.Partial { // some records are better than an error
-				r.last = got.a
-			}
+			r.refused, r.last = append(r.refused, got.of.u), fuller(r.last, got.a)
 		}
 		r.attempts = slices.DeleteFunc(r.attempts, func(a *attempt) bool { return a == got.of })
 	case <-t.C:

@@ -38,7 +38,8 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 	}
 	p := &pending{s: r.s, q: r.q, head: bytes.Clone(b[:r.q.end]), count: r.count, zone: r.zone, began: r.began,
 		client: r.client, complete: complete, send: r.postpone()}
-	route.Pool.Ask(question, forward.Client{Addr: r.client, TCP: r.tcp, EDNS: r.q.edns}, p.deliver)
+	client := forward.Client{Addr: r.client, TCP: r.tcp, EDNS: r.q.edns, AD: r.q.flags&flagAD != 0}
+	route.Pool.Ask(question, client, p.deliver)
 	return out[:0]
 }
 

@@ -29,6 +29,7 @@ func TestResolveAgreesWithTheServer(t *testing.T) {
 		". {; template IN AAAA {; rcode NXDOMAIN; }; " + cluster + "}",
 		". {; template IN A corp {; answer \"{{ .Name }} 60 IN CNAME web.default.svc.cluster.local.\"; }; " + cluster + "}",
 		". {; acl cluster.local {; block net 127.0.0.0/8; }; " + cluster + "}",
+		". {; rewrite type AAAA A; hosts {; 192.0.2.8 web.corp; 192.0.2.9 web.corp; }; " + cluster + "}",
 		". {; acl {; block net 10.0.0.0/8; }; " + cluster + "}",
 		". {; " + cluster + "}; corp {; hosts {; 192.0.2.9 web.corp; }; }",
 	} {
