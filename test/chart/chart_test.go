@@ -269,3 +269,12 @@ func TestMistakesAreRefusedWithTheirCause(t *testing.T) {
 		}
 	}
 }
+
+func TestTheDNSServiceOfAnotherChartIsGuardedByAnyName(t *testing.T) {
+	_, err := installation{values: "dns: {enabled: false}", cluster: []string{systemNamespace(),
+		object("apps/v1", "Deployment", "kube-system/minato-dns", ""),
+		object("v1", "Service", "kube-system/coredns", "spec: {selector: {k8s-app: kube-dns}}")}}.files(t)
+	if err == nil || !strings.Contains(err.Error(), "only minato-dns answers") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -57,17 +57,20 @@ func (c *Cluster) leaveCoreDNSChart(t *testing.T, helm string) {
 	c.awaitPods(t, time.Time{})
 
 	c.expectNoLostQuestion(t, func() {
-		c.minato(t, "migrate", "cluster", "--switch=dns")
+		wide := printed("{service")
+		c.minato(t, "migrate", "cluster", "--switch=dns") // also without those values
 		upgrade(printed("{replicaCount"))
 		if replicas := get("deployment/coredns", "{.spec.replicas}"); replicas != "0" {
 			t.Errorf("after the upgrade, CoreDNS has %s replicas", replicas)
 		}
+		upgrade(wide)
 		c.minato(t, "migrate", "cluster", "--revert=dns")
 		if now := get("service/kube-dns", "{.spec.selector}"); now != selector {
 			t.Errorf("after the revert, the selector is %s, want %s", now, selector)
 		}
-		upgrade("{replicaCount: 3}") // Helm may change the field again
+		upgrade("{replicaCount: 3}") // Helm may change the fields again
 
+		upgrade(wide)
 		c.minato(t, "migrate", "cluster", "--switch=dns")
 		uninstall := strings.Fields(printed("helm uninstall coredns"))[1:]
 		c.shell(t, printed("kubectl annotate"))

@@ -35,8 +35,11 @@
 {{- if and (eq $dnsPods "minato-agent") (eq $namespace "kube-system") (not (has "dns" .Values.agent.components)) -}}
   {{- fail (or $second "the agents answer the cluster's DNS; keep dns in agent.components until `minato migrate cluster --switch dns` has run") -}}
 {{- end -}}
-{{- $selected := lookup "v1" "Service" "kube-system" "kube-dns" | dig "spec" "selector" "k8s-app" "" -}}
-{{- if and $dns (eq $selected "kube-dns") (not .Values.dns.enabled) (include "minato.alone" (dict "job" "dns")) -}}
+{{- $selected := false -}}
+{{- range (lookup "v1" "Service" "kube-system" "").items -}}
+  {{- $selected = or $selected (eq "kube-dns" (dig "spec" "selector" "k8s-app" "" .)) -}}
+{{- end -}}
+{{- if and $dns $selected (not .Values.dns.enabled) (include "minato.alone" (dict "job" "dns")) -}}
   {{- if $guards -}}
     {{- fail (or $second "the cluster has no CoreDNS, so only minato-dns answers its queries; keep dns.enabled, or insist with uninstallGuard=false") -}}
   {{- end -}}

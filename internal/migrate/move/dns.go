@@ -188,7 +188,7 @@ func (d dns) stopCoreDNS(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return d.disownReplicas(ctx)
 }
 
 // rememberReplicas records a number of replicas, unless an earlier step has.

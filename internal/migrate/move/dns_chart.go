@@ -40,7 +40,16 @@ func (d dns) handBack(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, o := range append(d.cluster.DNSAutoscalers(), d.coreDNS...) {
+	return d.disownReplicas(ctx)
+}
+
+// disownReplicas lets Helm start CoreDNS again, which harms nobody. The selector stays ours until a revert, so that
+// Helm 4 refuses to narrow it.
+func (d dns) disownReplicas(ctx context.Context) error {
+	if len(d.cluster.CoreDNSCharts()) == 0 {
+		return nil
+	}
+	for _, o := range d.coreDNS {
 		if err := d.editDeployment(ctx, o, disown); err != nil {
 			return err
 		}

@@ -317,7 +317,7 @@ func TestRefusalsChangeNothing(t *testing.T) {
 		node      string
 		replace   []string
 	}{
-		"autopath":                      {Switch, "", []string{"kubernetes cluster.local", "autopath @kubernetes"}},
+		"dns64":                         {Switch, "", []string{"kubernetes cluster.local", "dns64"}},
 		"not Ready: n3":                 {Switch, "", []string{`n3, labels: {os: linux}}, status`, `n3}, spec`}},
 		`"n9" is not a Linux node`:      {Switch, "n9", nil},
 		"minato-agent is not installed": {Switch, "", []string{"name: minato-agent", "name: other"}},

@@ -56,7 +56,7 @@ func checkDNS(c *checker) {
 	for _, d := range c.DNSAutoscalers() {
 		c.program(DNS, "autoscaler", "Deployment "+nameOf(d), deploymentState(d))
 		c.add(Differs, DNS, "autoscaler", nameOf(d)+" stops with CoreDNS, and minato-dns has a fixed number of pods",
-			"set dns.replicas in the chart's values")
+			"set dns.replicas in minato's Helm values")
 	}
 	for _, d := range c.DaemonSets {
 		if d.Namespace == System && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue {
@@ -95,15 +95,20 @@ func (w *Workloads) missesMinato(s *corev1.Service) string {
 		return "its selector is {" + labels.Set(s.Spec.Selector).String() + "}"
 	}
 	for _, p := range s.Spec.Ports {
-		name := "dns-tcp"
-		if p.Protocol == corev1.ProtocolUDP {
-			name = "dns"
-		}
+		name := dnsPortName(p.Protocol)
 		if target := p.TargetPort.String(); p.Port == 53 && !slices.Contains([]string{"0", "53", name}, target) {
 			return "its targetPort is " + target
 		}
 	}
 	return ""
+}
+
+// dnsPortName is the name of port 53 in minato's pods.
+func dnsPortName(protocol corev1.Protocol) string {
+	if protocol == corev1.ProtocolUDP {
+		return "dns"
+	}
+	return "dns-tcp"
 }
 
 func checkCoreDNS(c *checker, d *appsv1.Deployment) {
@@ -131,7 +136,7 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 	}
 	if own := c.MinatoDNS(); own != nil && Replicas(own) < Replicas(d) {
 		c.add(Differs, DNS, "replicas", fmt.Sprintf("CoreDNS has %d pods, and minato-dns %d", Replicas(d), Replicas(own)),
-			"set dns.replicas in the chart's values")
+			"set dns.replicas in minato's Helm values")
 	}
 }
 

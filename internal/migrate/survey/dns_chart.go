@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/version"
 
 	"minato/internal/model"
 	"minato/internal/source"
@@ -60,9 +61,11 @@ func (h CoreDNSChart) flux(verb string) string {
 	return ""
 }
 
+const wideSelector = "service: {selector: {" + model.DNSLabel + ": " + model.DNSValue + "}}"
+
 // AfterSwitch says how to make a switch last.
 func (h CoreDNSChart) AfterSwitch() string {
-	values := "replicaCount: 0, service: {selector: {" + model.DNSLabel + ": " + model.DNSValue + "}}"
+	values := "replicaCount: 0, " + wideSelector
 	if len(h.cluster.DNSAutoscalers()) > 0 {
 		values += ", autoscaler: {enabled: false}"
 	}
@@ -72,12 +75,18 @@ func (h CoreDNSChart) AfterSwitch() string {
 
 // AfterRevert says how to make a revert last.
 func (h CoreDNSChart) AfterRevert() string {
-	return "give the Helm release " + h.release() + " its former values again" +
-		model.Prefixed(", then run ", h.flux("resume")) + ". With replicaCount: 0, its next upgrade stops all DNS"
+	return "make sure that the Helm release " + h.release() + " has its former values: with replicaCount: 0, " +
+		"an upgrade or a drift correction stops all DNS"
+}
+
+// ignoresSelector reports whether the chart is older than its value service.selector.
+func (h CoreDNSChart) ignoresSelector() bool {
+	v, err := version.ParseGeneric(strings.TrimPrefix(h.deployment.Labels["helm.sh/chart"], "coredns-"))
+	return err == nil && v.LessThan(version.MajorMinor(1, 31))
 }
 
 // removal has three steps, because `helm uninstall` ignores an annotation that is not in the chart, but an upgrade
-// honours it.
+// honours it. The chart would render trafficDistribution even without its Service.
 func (h CoreDNSChart) removal() string {
 	kept := "configmap/" + source.DNSConfigName
 	for _, s := range h.cluster.DNSServices() {
@@ -90,21 +99,33 @@ func (h CoreDNSChart) removal() string {
 		last = "delete the HelmRelease"
 	}
 	return "1. run `kubectl annotate -n " + System + " " + kept + " helm.sh/resource-policy=keep`; " +
-		"2. upgrade the release with the values `{deployment: {enabled: false}}`, after which --revert dns is no longer " +
-		"possible; 3. only when that upgrade has succeeded, " + last
+		"2. upgrade the release with the values `{deployment: {enabled: false}, service: {trafficDistribution: ''}}`, " +
+		"after which --revert dns is no longer possible; 3. only when that upgrade has succeeded, " + last
 }
 
 func checkCoreDNSCharts(c *checker) {
 	for _, h := range c.CoreDNSCharts() {
-		undone := nameOf(h.deployment) + " comes from CoreDNS's Helm chart, whose next upgrade "
-		if Replicas(h.deployment) == 0 && c.MinatoGetsQueries() {
-			c.add(Note, DNS, "chart", undone+"must keep it stopped",
-				h.AfterSwitch()+model.Prefixed(". Before a revert, run ", h.flux("suspend")))
+		origin := nameOf(h.deployment) + " comes from CoreDNS's Helm chart, "
+		switch {
+		case h.ignoresSelector():
+			c.add(Blocks, DNS, "chart", origin+"which ignores service.selector before 1.31, so an upgrade would stop all DNS",
+				"upgrade that chart first")
+		case Replicas(h.deployment) == 0 && c.MinatoGetsQueries():
+			c.add(Note, DNS, "chart", origin+"whose next upgrade must keep it stopped",
+				h.AfterSwitch()+". Before a revert, upgrade it with its former replicaCount")
 			c.add(Note, DNS, "chart-removal", "CoreDNS's chart can be removed, but its Service and Corefile must stay",
 				h.removal())
-		} else {
-			c.add(Differs, DNS, "chart", undone+"would undo a switch, and interrupt DNS",
-				"after the switch, "+h.AfterSwitch()+model.Prefixed(". Before the switch, run ", h.flux("suspend")))
+		default:
+			c.add(Differs, DNS, "chart", origin+"whose next upgrade would undo a switch, and can stop all DNS",
+				"before the switch, upgrade it with the values `{"+wideSelector+"}`"+
+					model.Prefixed(", and run ", h.flux("suspend"))+". After the switch, "+h.AfterSwitch())
+		}
+	}
+	for _, s := range c.DNSServices() {
+		overTCP := func(p corev1.ServicePort) bool { return p.Port == 53 && p.Protocol != corev1.ProtocolUDP }
+		if fromCoreDNSChart(s) && !slices.ContainsFunc(s.Spec.Ports, overTCP) {
+			c.add(Differs, DNS, "service", "Service "+nameOf(s)+" has no TCP port 53, so the probes of a switch fail",
+				"set use_tcp: true for the zones in the servers of CoreDNS's chart")
 		}
 	}
 }

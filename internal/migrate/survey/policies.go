@@ -16,12 +16,15 @@ import (
 // checkPolicies finds NetworkPolicies that treat minato's pods differently from the pods that they replace.
 func checkPolicies(c *checker) {
 	own := c.dnsLabels()
-	var clients, servers []string
+	var clients, servers, named []string
 	for _, d := range c.CoreDNS() {
 		theirs := labels.Set(d.Spec.Template.Labels)
 		for _, p := range c.Policies {
 			if allowsEgress(&p, theirs) && !allowsEgress(&p, own) {
 				clients = append(clients, nameOf(&p))
+			}
+			if namesOtherPort(&p, &d.Spec.Template.Spec) {
+				named = append(named, nameOf(&p))
 			}
 			if at := &p.Spec.PodSelector; p.Namespace == System && selects(at, theirs) && !selects(at, own) &&
 				(len(p.Spec.Ingress) > 0 && c.isolated(own, networkingv1.PolicyTypeIngress) ||
@@ -35,6 +38,8 @@ func checkPolicies(c *checker) {
 		"NetworkPolicies allow queries to CoreDNS by labels that minato's pods lack: %s", advice)
 	c.addFor(servers, Blocks, DNS, "policy",
 		"NetworkPolicies allow the traffic of CoreDNS, but not that of minato's pods: %s", advice)
+	c.addFor(named, Blocks, DNS, "policy", "NetworkPolicies name a port of CoreDNS that minato's pods lack: %s",
+		"use the port number 53")
 	waiting := maps.Clone(own)
 	delete(waiting, model.DNSLabel)
 	if c.isolated(waiting, networkingv1.PolicyTypeEgress) && !slices.ContainsFunc(c.Policies,
@@ -49,6 +54,25 @@ func checkPolicies(c *checker) {
 		c.add(Differs, DNS, "policy", "not checked: "+plural.Of(n, "policy object")+" of Calico or Cilium",
 			"make sure that they select the DNS pods by k8s-app=kube-dns alone")
 	}
+}
+
+// namesOtherPort reports whether a policy uses a name for port 53 that only CoreDNS has, such as udp-53 of its chart.
+func namesOtherPort(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodSpec) bool {
+	var ports []networkingv1.NetworkPolicyPort
+	for _, rule := range p.Spec.Egress {
+		ports = append(ports, rule.Ports...)
+	}
+	for _, rule := range p.Spec.Ingress {
+		if p.Namespace == System {
+			ports = append(ports, rule.Ports...)
+		}
+	}
+	return slices.ContainsFunc(coreDNS.Containers[0].Ports, func(theirs corev1.ContainerPort) bool {
+		return theirs.ContainerPort == 53 && theirs.Name != dnsPortName(theirs.Protocol) &&
+			slices.ContainsFunc(ports, func(used networkingv1.NetworkPolicyPort) bool {
+				return used.Port != nil && used.Port.String() == theirs.Name
+			})
+	})
 }
 
 // allowsEgress reports whether a policy names pods of kube-system with these labels as a destination.

@@ -86,7 +86,8 @@ func TestFindings(t *testing.T) {
 		"spec: {replicas: 2, template: {metadata: {labels: {k8s-app: kube-dns}}, spec: {containers: [{}]}}}")
 	const fromFlux = "helm.sh/chart: coredns-1.46.2, helm.toolkit.fluxcd.io/name: dns, " +
 		"helm.toolkit.fluxcd.io/namespace: flux"
-	chart := []string{"system, labels: {k8s-app: kube-dns", "system, labels: {" + fromFlux,
+	chart := []string{"ports: [{port: 53", "ports: [{port: 53}, {port: 53",
+		"system, labels: {k8s-app: kube-dns", "system, labels: {" + fromFlux,
 		"kube-dns, namespace: kube-system", "kube-dns, namespace: kube-system, labels: {" + fromFlux + "}",
 		"selector: {k8s-app: kube-dns", "selector: {vendor: coredns, k8s-app: kube-dns"}
 	hosts := func(file, pod string) []string {
@@ -189,8 +190,14 @@ func TestFindings(t *testing.T) {
 		"hosts in a renamed key": {want: "blocks dns corefile", replace: append(hosts("/etc/coredns/more", ""),
 			"configMap: {name: coredns}", "configMap: {name: coredns, items: [{key: a, path: more}]}")},
 
-		"CoreDNS's chart": {replace: chart, want: "differs dns chart", words: "flux suspend helmrelease dns -n flux"},
-		"CoreDNS's chart after the switch": {replace: append(chart[:4:4], "replicas: 2", "replicas: 0"), more: servingDNS,
+		"CoreDNS's chart":             {replace: chart, want: "differs dns chart", words: "flux suspend helmrelease dns -n flux"},
+		"CoreDNS's chart without TCP": {replace: chart[2:], want: "differs dns chart, differs dns service", words: "use_tcp"},
+		"an old chart of CoreDNS": {want: "blocks dns chart", words: "before 1.31",
+			replace: []string{chart[2], "system, labels: {helm.sh/chart: coredns-1.30.0_5e1f"}},
+		"a policy with the chart's port name": {want: "blocks dns policy", words: "shop/dns",
+			replace: []string{"[{name: coredns}]", "[{name: coredns, ports: [{name: udp-53, containerPort: 53}]}]"},
+			more:    policy("shop", "dns", "egress: [{ports: [{port: udp-53}]}]")},
+		"CoreDNS's chart after the switch": {replace: append(chart[:6:6], "replicas: 2", "replicas: 0"), more: servingDNS,
 			words: "configmap/coredns service/kube-dns helm.sh/resource-policy=keep"},
 		"CoreDNS's chart beside another CoreDNS": {replace: chart, want: "blocks dns service, differs dns chart",
 			more: strings.NewReplacer("minato-dns", "other", "replicas: 2", "replicas: 0").Replace(servingDNS)},

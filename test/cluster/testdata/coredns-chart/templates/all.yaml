@@ -1,6 +1,6 @@
 {{- if .Values.deployment.enabled }}
 {{- $pods := dict "k8s-app" .Values.k8sAppLabelOverride "app.kubernetes.io/name" "coredns" "app.kubernetes.io/instance" .Release.Name }}
-{{- $labels := merge (dict "helm.sh/chart" "coredns-1.0.0") $pods | toJson }}
+{{- $labels := merge (dict "helm.sh/chart" "coredns-1.31.0") $pods | toJson }}
 apiVersion: v1
 kind: Service
 metadata: {name: {{ .Values.service.name }}, labels: {{ $labels }}}
