@@ -105,7 +105,7 @@ func TestDiagnoseShowsNoToken(t *testing.T) {
 
 func TestDiagnoseSendsTheHeadersOfTheSettingsOnlyToTheHostAndItsTokenServer(t *testing.T) {
 	storage := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if got := r.Header.Get("X-Key") + r.Referer(); got != "" {
+		if got := r.Header.Get("X-Key") + r.Header.Get("Authorization") + r.Referer(); got != "" {
 			t.Errorf("the target of a redirect gets %s", got)
 		}
 		if r.URL.Path != "/token" {

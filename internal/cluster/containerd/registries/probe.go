@@ -73,7 +73,10 @@ func (p probe) send(ctx context.Context, h host) error {
 	direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
 		TLSHandshakeTimeout: probeTimeout, TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: h.certificates,
 			InsecureSkipVerify: local || h.SkipVerify != nil && *h.SkipVerify}}
-	inner := withHeader{direct, h, u}
+	inner := withHeader{direct, http.Header{}, u}
+	for key, list := range h.Header {
+		inner.header[key] = list
+	}
 	client := &http.Client{Transport: inner}
 	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(accepted)}}}
 	response, err := client.Do(request.Clone(ctx))
@@ -109,30 +112,34 @@ func (p probe) authorize(ctx context.Context, inner withHeader, refusal *http.Re
 	if !inner.trusts(refusal.Request.URL) { // no credentials are for the target of a redirect
 		p.login = authn.Basic{}
 	} else if realm, err := url.Parse(challenge.Parameters["realm"]); err == nil {
-		toRealm = withHeader{inner.next, inner.host, realm}
+		toRealm = withHeader{inner.next, inner.header, realm}
 	}
-	var token *transport.Token
+	// transport.FromToken would send these over plain HTTP too, and would meet the challenges of other hosts.
+	credentials := &http.Request{Header: http.Header{}}
 	if strings.EqualFold(challenge.Scheme, "bearer") {
 		scope := cmp.Or(challenge.Parameters["scope"], "repository:"+p.repository+":pull")
-		if token, err = transport.Exchange(ctx, server, &p.login, toRealm, []string{scope}, challenge); err != nil {
+		token, err := transport.Exchange(ctx, server, &p.login, toRealm, []string{scope}, challenge)
+		if err != nil {
 			return nil, err
 		}
-		token.Token = cmp.Or(token.AccessToken, token.Token)
+		credentials.Header.Set("Authorization", "Bearer "+cmp.Or(token.AccessToken, token.Token))
+	} else if p.login != (authn.Basic{}) {
+		credentials.SetBasicAuth(p.login.Username, p.login.Password)
 	}
-	return transport.FromToken(server, &p.login, inner, challenge, token)
+	return withHeader{inner, credentials.Header, refusal.Request.URL}, nil
 }
 
-// withHeader adds the headers of a host's settings to the requests for one server: the host, or its token server.
+// withHeader adds headers to the requests for one server.
 type withHeader struct {
 	next   http.RoundTripper
-	host   host
+	header http.Header
 	server *url.URL // nil: none
 }
 
 func (w withHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Del("Referer") // it may be a signed URL
-	for key, list := range w.host.Header {
+	for key, list := range w.header {
 		if w.trusts(r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets none
 			r.Header[http.CanonicalHeaderKey(key)] = list
 		}
