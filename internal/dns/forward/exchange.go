@@ -77,14 +77,7 @@ func (q request) negotiate(ctx context.Context, send transport, timeout time.Dur
 // overUDPFirst asks again over TCP if the answer is truncated or cut off. If that fails, a truncated answer stands.
 func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	m, err := u.overUDP(ctx, q, timeout)
-	if errors.Is(err, errMalformed) {
-		whole, streamErr := u.overStream(ctx, q, timeout)
-		if streamErr != nil {
-			return nil, errors.Join(err, streamErr)
-		}
-		return whole, nil
-	}
-	if err != nil || !m.Truncated {
+	if !errors.Is(err, errMalformed) && (err != nil || !m.Truncated) {
 		return m, err
 	}
 	limit := restTimeout
@@ -98,11 +91,17 @@ func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Dur
 	}
 	if !q.edns { // it may fit into a larger packet
 		q.edns = true
-		if more, err := u.overUDP(ctx, q, restTimeout); err == nil && len(more.Answer) > len(m.Answer) {
+		if more, err := u.overUDP(ctx, q, restTimeout); err == nil && improves(more, m) {
 			return more, nil
 		}
 	}
-	return m, nil
+	return m, err
+}
+
+// improves reports whether an answer is better than a truncated one, which is nil if it was malformed.
+func improves(m, truncated *dns.Msg) bool {
+	whole := !m.Truncated && (m.Rcode == dns.RcodeSuccess || m.Rcode == dns.RcodeNameError)
+	return whole || truncated != nil && len(m.Answer) > len(truncated.Answer)
 }
 
 func timedOut(err error) bool {

@@ -16,11 +16,13 @@ func TestPoorUpstreams(t *testing.T) {
 		rejectsEDNS = dnstest.WithoutEDNS(dnstest.BareHeader(mdns.RcodeFormatError))
 		noTCP       = mock{udp: dnstest.Partial}
 	)
-	fitsWithEDNS := func(w mdns.ResponseWriter, q *mdns.Msg) {
-		if q.IsEdns0() == nil {
-			dnstest.Partial(w, q)
-		} else {
-			dnstest.Long(w, q)
+	fitsWithEDNS := func(otherwise mdns.HandlerFunc) mdns.HandlerFunc {
+		return func(w mdns.ResponseWriter, q *mdns.Msg) {
+			if q.IsEdns0() == nil {
+				otherwise(w, q)
+			} else {
+				dnstest.Long(w, q)
+			}
 		}
 	}
 	for _, c := range []struct {
@@ -41,9 +43,10 @@ func TestPoorUpstreams(t *testing.T) {
 		{"has no TCP, but the next one", Client{TCP: true}, []mock{noTCP, {tcp: dnstest.Long}}, "NOERROR 40", 0},
 		{"has neither TCP nor records", Client{TCP: true}, []mock{{udp: truncated}}, "SERVFAIL 0", minPause},
 		{"is silent over TCP", Client{}, []mock{{udp: dnstest.Partial, tcp: dnstest.Silent}}, "NOERROR 10 TC", time.Second},
-		{"needs EDNS in place of TCP", Client{}, []mock{{udp: fitsWithEDNS}}, "NOERROR 40", 0},
-		{"drops the client's TCP", Client{TCP: true}, []mock{{udp: fitsWithEDNS, tcp: dnstest.Silent}}, "NOERROR 40",
-			patience + minPause + restTimeout},
+		{"needs EDNS in place of TCP", Client{}, []mock{{udp: fitsWithEDNS(dnstest.Partial)}}, "NOERROR 40", 0},
+		{"cuts without EDNS", Client{}, []mock{{udp: fitsWithEDNS(dnstest.CutOff(165))}}, "NOERROR 40", 0},
+		{"drops the client's TCP", Client{TCP: true}, []mock{{udp: fitsWithEDNS(truncated), tcp: dnstest.Silent}},
+			"NOERROR 40", patience + minPause + restTimeout},
 		{"has more records than others", Client{TCP: true}, []mock{{udp: truncated}, noTCP, {udp: truncated}},
 			"NOERROR 10 TC", minPause},
 		{"cuts a record", Client{}, []mock{{udp: dnstest.CutOff(165), tcp: dnstest.Long}}, "NOERROR 40", 0},
