@@ -23,7 +23,7 @@ func checkPolicies(c *checker) {
 			if allowsEgress(&p, theirs) && !allowsEgress(&p, own) {
 				clients = append(clients, nameOf(&p))
 			}
-			if namesOtherPort(&p, &d.Spec.Template.Spec) {
+			if namesOtherPort(&p, &d.Spec.Template) {
 				named = append(named, nameOf(&p))
 			}
 			if at := &p.Spec.PodSelector; p.Namespace == System && selects(at, theirs) && !selects(at, own) &&
@@ -39,7 +39,7 @@ func checkPolicies(c *checker) {
 	c.addFor(servers, Blocks, DNS, "policy",
 		"NetworkPolicies allow the traffic of CoreDNS, but not that of minato's pods: %s", advice)
 	c.addFor(named, Blocks, DNS, "policy", "NetworkPolicies name a port of CoreDNS that minato's pods lack: %s",
-		"use the port number 53")
+		"replace that name by the number 53")
 	waiting := maps.Clone(own)
 	delete(waiting, model.DNSLabel)
 	if c.isolated(waiting, networkingv1.PolicyTypeEgress) && !slices.ContainsFunc(c.Policies,
@@ -57,17 +57,19 @@ func checkPolicies(c *checker) {
 }
 
 // namesOtherPort reports whether a policy uses a name for port 53 that only CoreDNS has, such as udp-53 of its chart.
-func namesOtherPort(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodSpec) bool {
+func namesOtherPort(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodTemplateSpec) bool {
 	var ports []networkingv1.NetworkPolicyPort
 	for _, rule := range p.Spec.Egress {
-		ports = append(ports, rule.Ports...)
-	}
-	for _, rule := range p.Spec.Ingress {
-		if p.Namespace == System {
+		if len(rule.To) == 0 || allowsEgress(p, coreDNS.Labels) {
 			ports = append(ports, rule.Ports...)
 		}
 	}
-	return slices.ContainsFunc(coreDNS.Containers[0].Ports, func(theirs corev1.ContainerPort) bool {
+	for _, rule := range p.Spec.Ingress {
+		if p.Namespace == System && selects(&p.Spec.PodSelector, coreDNS.Labels) {
+			ports = append(ports, rule.Ports...)
+		}
+	}
+	return slices.ContainsFunc(coreDNS.Spec.Containers[0].Ports, func(theirs corev1.ContainerPort) bool {
 		return theirs.ContainerPort == 53 && theirs.Name != dnsPortName(theirs.Protocol) &&
 			slices.ContainsFunc(ports, func(used networkingv1.NetworkPolicyPort) bool {
 				return used.Port != nil && used.Port.String() == theirs.Name
