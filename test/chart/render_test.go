@@ -118,6 +118,7 @@ func newCluster(t *testing.T, documents []string) cluster {
 	}
 	lists := map[schema.GroupVersionResource]string{{Version: "v1", Resource: "nodes"}: "NodeList",
 		{Version: "v1", Resource: "namespaces"}:                 "NamespaceList",
+		{Version: "v1", Resource: "services"}:                   "ServiceList",
 		{Version: "v1", Resource: "pods"}:                       "PodList",
 		{Group: "apps", Version: "v1", Resource: "daemonsets"}:  "DaemonSetList",
 		{Group: "apps", Version: "v1", Resource: "deployments"}: "DeploymentList"}

@@ -30,11 +30,11 @@ func (c *Cluster) leaveCoreDNSChart(t *testing.T, helm string) {
 	}
 	image := get("deployment/coredns", "{.spec.template.spec.containers[0].image}")
 	colon := strings.LastIndex(image, ":")
-	upgrade := func(values string) {
-		c.asAdmin(t, c.program(t, helm), "upgrade", "--install", "coredns", system, "--wait",
+	upgrade := func(values string, flags ...string) {
+		c.asAdmin(t, c.program(t, helm), append([]string{"upgrade", "--install", "coredns", system, "--wait",
 			cmp.Or(os.Getenv("MINATO_COREDNS_CHART"), "testdata/coredns-chart"),
-			"--set=image.repository="+image[:colon]+",image.tag="+image[colon+1:],
-			"--values=testdata/coredns-values.yaml", "--values="+c.write(t, "values.yaml", values))
+			"--set=image.repository=" + image[:colon] + ",image.tag=" + image[colon+1:],
+			"--values=testdata/coredns-values.yaml", "--values=" + c.write(t, "values.yaml", values)}, flags...)...)
 	}
 	printed := func(start string) string {
 		report := c.Outside.Run(t, os.Getenv("MINATO_BIN"), "migrate", "cluster", "--kubeconfig="+c.Kubeconfig("admin"))
@@ -70,7 +70,7 @@ func (c *Cluster) leaveCoreDNSChart(t *testing.T, helm string) {
 		}
 		upgrade("{replicaCount: 3}") // Helm may change the fields again
 
-		upgrade(wide)
+		upgrade(wide, "--set=replicaCount=3") // a pod of CoreDNS that Helm ends can refuse queries after its lameduck
 		c.minato(t, "migrate", "cluster", "--switch=dns")
 		uninstall := strings.Fields(printed("helm uninstall coredns"))[1:]
 		c.shell(t, printed("kubectl annotate"))
