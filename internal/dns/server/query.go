@@ -35,7 +35,12 @@ const (
 
 // query has the parts of a received message that the server needs. It is reused, so that parsing allocates nothing.
 type query struct {
-	name   dns.Name
+	name dns.Name
+	queryFields
+}
+
+// queryFields are reset for each message. The name is large, and parsing overwrites it.
+type queryFields struct {
 	qtype  uint16
 	class  uint16
 	flags  uint16
@@ -57,7 +62,7 @@ func (q *query) parse(b []byte, limit int) bool {
 	if len(b) < headerLen {
 		return false
 	}
-	*q = query{name: q.name, flags: binary.BigEndian.Uint16(b[2:]), length: len(b), limit: limit}
+	q.queryFields = queryFields{flags: binary.BigEndian.Uint16(b[2:]), length: len(b), limit: limit}
 	if limit == maxUDP {
 		q.limit = minUDP
 	}
