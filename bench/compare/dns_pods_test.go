@@ -38,8 +38,8 @@ func TestVerifiedPods(t *testing.T) {
 					if name == "CoreDNS" {
 						return []string{program("coredns"), "-conf", write(dir, "Corefile", text("kubeconfig "+kubeconfig))}
 					}
-					return []string{program("minato-agent"), "--workload=dns", "--kubeconfig", kubeconfig,
-						fmt.Sprint("--dns-watch-pods=", mode == "verified")}
+					return []string{"env", "POD_IPS=" + nodeAddr, program("minato-agent"), "--workload=dns",
+						"--kubeconfig", kubeconfig, fmt.Sprint("--dns-watch-pods=", mode == "verified")}
 				}}, api)
 				r.await(t, "resolve the last pod", func() error {
 					addrs, err := server.Ask(t.Context(), w.node, netip.MustParseAddrPort(nodeAddr+":53"), last)

@@ -2,9 +2,9 @@ package server
 
 import (
 	"log/slog"
+	"os"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 
 	mdns "github.com/miekg/dns"
@@ -12,30 +12,23 @@ import (
 	"minato/test/dnstest"
 )
 
-// recordedLog keeps the lines that a server logs.
-type recordedLog struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *recordedLog) Write(line []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(line)
-}
-
-func (l *recordedLog) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
-func logging(t *testing.T, corefile string) (at string, log *recordedLog) {
+// logging starts a server, and returns a function that reads its log.
+func logging(t *testing.T, corefile string) (at string, log func() string) {
 	t.Helper()
-	log = new(recordedLog)
-	s, at := startServer(t, Config{Table: testTable(t, world()), Log: slog.New(slog.NewTextHandler(log, nil))})
+	file, err := os.CreateTemp(t.TempDir(), "log")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { file.Close() })
+	s, at := startServer(t, Config{Table: testTable(t, world()), Log: slog.New(slog.NewTextHandler(file, nil))})
 	applyCorefile(t, s, corefile)
-	return at, log
+	return at, func() string {
+		text, err := os.ReadFile(file.Name())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
 }
 
 func TestARejectionNamesItsLimit(t *testing.T) {
@@ -52,7 +45,7 @@ func TestARejectionNamesItsLimit(t *testing.T) {
 		}
 	}
 	const want = `limit="max_concurrent 1 in the forward for corp" client=127.0.0.1 name=b.corp.`
-	dnstest.Await(t, want, func() bool { return strings.Contains(log.String(), want) })
+	dnstest.Await(t, want, func() bool { return strings.Contains(log(), want) })
 }
 
 func TestLogWritesItsNamesAndClasses(t *testing.T) {
@@ -71,7 +64,7 @@ func TestLogWritesItsNamesAndClasses(t *testing.T) {
 			dnstest.Exchange(t, "udp", at, dnstest.Question(name, mdns.TypeA))
 		}
 		var got []string
-		for _, m := range regexp.MustCompile(`question" name=(\w+).* rcode=(\w+)`).FindAllStringSubmatch(log.String(), -1) {
+		for _, m := range regexp.MustCompile(`question" name=(\w+).* rcode=(\w+)`).FindAllStringSubmatch(log(), -1) {
 			got = append(got, m[1]+" "+m[2])
 		}
 		if strings.Join(got, ", ") != want {
