@@ -143,7 +143,7 @@ type Hosts struct {
 	Addrs map[string][]netip.Addr
 	Order []string // of the names in Addrs, for the names of an address; empty: alphabetical
 	TTL   int      // seconds
-	// zones in which names that are not here are looked up elsewhere; others get SERVFAIL, as with CoreDNS
+	// In these zones, an unlisted name goes to the next plugin. Outside them it gets SERVFAIL, as in CoreDNS.
 	Fallthrough []string
 	NoReverse   bool // no answers to questions for the name of an address
 	OnlyAddrs   bool // questions for types other than A, AAAA and PTR fall through, also for names that are here
@@ -164,14 +164,8 @@ type hosts struct {
 type HostsLists []Hosts
 
 // Compile is for directive.Plugin.
-func (lists HostsLists) Compile() (_ directive.Handler, err error) {
-	all := make([]*hosts, len(lists))
-	for i, h := range lists {
-		if all[i], err = h.compile(); err != nil {
-			return nil, err
-		}
-	}
-	return func(q *directive.Question) directive.Action { return fromHosts(all, q) }, nil
+func (lists HostsLists) Compile() (directive.Handler, error) {
+	return compileRules(lists, Hosts.compile, fromHosts)
 }
 
 // HostsEntries is the metric coredns_hosts_entries.

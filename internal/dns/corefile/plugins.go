@@ -107,6 +107,18 @@ func configOf[T directive.Plugin](r *reader, name string, empty T) T {
 	return r.steps[key].(T)
 }
 
+// compileRules compiles each rule of a plugin, and returns a Handler that decides with all of them.
+func compileRules[Rule, Compiled any](rules []Rule, compile func(Rule) (Compiled, error),
+	decide func([]Compiled, *directive.Question) directive.Action) (_ directive.Handler, err error) {
+	all := make([]Compiled, len(rules))
+	for i, rule := range rules {
+		if all[i], err = compile(rule); err != nil {
+			return nil, err
+		}
+	}
+	return func(q *directive.Question) directive.Action { return decide(all, q) }, nil
+}
+
 func sortSteps(steps []directive.Step) {
 	slices.SortStableFunc(steps, func(a, b directive.Step) int { return rank(a.Name) - rank(b.Name) })
 }

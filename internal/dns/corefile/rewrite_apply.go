@@ -123,14 +123,8 @@ type answerRewrite struct {
 type Rewrites []Rewrite
 
 // Compile is for directive.Plugin.
-func (rules Rewrites) Compile() (_ directive.Handler, err error) {
-	all := make([]*rewrite, len(rules))
-	for i, r := range rules {
-		if all[i], err = r.compile(); err != nil {
-			return nil, err
-		}
-	}
-	return func(q *directive.Question) directive.Action { return applyRewrites(all, q) }, nil
+func (rules Rewrites) Compile() (directive.Handler, error) {
+	return compileRules(rules, Rewrite.compile, applyRewrites)
 }
 
 func (r Rewrite) compile() (out *rewrite, err error) {

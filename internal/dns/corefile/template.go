@@ -80,7 +80,7 @@ type Template struct {
 	Authority  []string
 	Additional []string
 	Rcode      string // "": NOERROR
-	// zones in which names without a match are looked up elsewhere; others get SERVFAIL, as with CoreDNS
+	// In these zones, a name without a match goes to the next plugin. Outside them it gets SERVFAIL, as in CoreDNS.
 	Fallthrough []string
 }
 
@@ -104,17 +104,15 @@ type templateData struct {
 type Templates []Template
 
 // Compile is for directive.Plugin.
-func (templates Templates) Compile() (_ directive.Handler, err error) {
-	all := make([]*answerTemplate, len(templates))
-	for i, t := range templates {
-		if all[i], err = t.compile(); err != nil {
-			return nil, fmt.Errorf("template: %w", err)
-		}
+func (templates Templates) Compile() (directive.Handler, error) {
+	handle, err := compileRules(templates, Template.compile, fromTemplates)
+	if err != nil {
+		return nil, fmt.Errorf("template: %w", err)
 	}
-	return func(q *directive.Question) directive.Action { return fromTemplates(all, q) }, nil
+	return handle, nil
 }
 
-func (t *Template) compile() (out *answerTemplate, err error) {
+func (t Template) compile() (out *answerTemplate, err error) {
 	out = &answerTemplate{}
 	if out.zones, err = directive.ParseZones(t.Zones); err != nil {
 		return nil, err

@@ -77,7 +77,9 @@ func newAnswer(m *mdns.Msg, c *Caching) (*Answer, error) {
 }
 
 // usable reports whether the answer says if the name exists.
-func (a *Answer) usable() bool { return a.Rcode == mdns.RcodeSuccess || a.Rcode == mdns.RcodeNameError }
+func (a *Answer) usable() bool { return conclusive(a.Rcode) }
+
+func conclusive(rcode int) bool { return rcode == mdns.RcodeSuccess || rcode == mdns.RcodeNameError }
 
 // fuller returns the answer with more records, or else the later one. The earlier one may be nil.
 func fuller(earlier, later *Answer) *Answer {

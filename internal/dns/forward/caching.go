@@ -134,7 +134,7 @@ func resolves(m *dns.Msg) bool {
 // defaultLifetime is how long a message may be cached without a Corefile: for the lowest TTL of its answers, or as the
 // SOA record of a negative answer says (RFC 2308, 5). A message without either is not cached.
 func defaultLifetime(m *dns.Msg) time.Duration {
-	if m.Rcode != dns.RcodeSuccess && m.Rcode != dns.RcodeNameError {
+	if !conclusive(m.Rcode) {
 		return defaultCaching.Failure
 	}
 	seconds := uint32(math.MaxInt32)

@@ -100,7 +100,7 @@ func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Dur
 
 // improves reports whether an answer is better than a truncated one, which is nil if it was malformed.
 func improves(m, truncated *dns.Msg) bool {
-	whole := !m.Truncated && (m.Rcode == dns.RcodeSuccess || m.Rcode == dns.RcodeNameError)
+	whole := !m.Truncated && conclusive(m.Rcode)
 	return whole || truncated != nil && len(m.Answer) > len(truncated.Answer)
 }
 
