@@ -133,7 +133,7 @@ var rules = []struct {
 		"below explain, packages import only those after them in its comment",
 		"--all and a single explanation share their causes, and no cause depends on a client or on the printing",
 		func(s source, imp string) bool {
-			order := []string{"/printer", "/trace", "/check", "/policy", "/lookup", "/question", "/cause", ""}
+			order := []string{"/printer", "/calls", "/trace", "/check", "/policy", "/lookup", "/question", "/cause", ""}
 			from, inside := strings.CutPrefix(s.pkg, "internal/inspect/explain")
 			to, own := strings.CutPrefix(imp, module+"internal/inspect/explain")
 			return inside && own && slices.Index(order, to) <= slices.Index(order, from)

@@ -14,10 +14,14 @@ import (
 type Reason struct {
 	Text   string
 	Advice []string
+	// Missing is the Service that would have the name; zero if it exists, or if the name has another form.
+	Missing model.ServiceName
+	// Like has the Services that Advice suggests in place of Missing.
+	Like []*model.Service
 }
 
 // Explain says why a name has no address in s; ok is false when it has one, or when it is not in an own zone. It is
-// pure. It goes over all Services, so it is only for questions of users.
+// pure. It goes over all namespaces, so it is only for questions of users.
 func Explain(s *model.Snapshot, z Zone, name string) (r Reason, ok bool) {
 	wz, err := newZone(z)
 	if err != nil {
@@ -111,6 +115,9 @@ func (x *explaining) noNamespace(ns string) {
 		}
 	}
 	x.because("there is no namespace %q", ns)
+	if n >= 3 {
+		x.r.Missing = model.ServiceName{Namespace: ns, Name: x.labels[n-3]}
+	}
 	if n >= 3 && x.s.Service(model.ServiceName{Namespace: x.labels[n-3], Name: ns}) != nil {
 		x.advise("the Service comes first: %s", x.full(ns, x.labels[n-3], "svc"))
 	}
@@ -168,22 +175,29 @@ func (x *explaining) alias(n model.ServiceName, target string) {
 	}
 	if r, ok := explain(x.s, x.zone, target, x.aliases+1); ok {
 		x.because("Service %s is an alias of %s, and %s", n, target, r.Text)
-		x.r.Advice = r.Advice
+		x.r.Advice, x.r.Missing, x.r.Like = r.Advice, r.Missing, r.Like
 	}
 }
 
 func (x *explaining) noService(n model.ServiceName) {
 	x.because("there is no Service %s", n)
 	below := slices.Clip(x.labels[:len(x.labels)-3]) // such as the name of a pod
-	for s := range x.s.Services() {
-		switch o := s.Name; {
-		case o.Name == n.Name:
-			if len(x.r.Advice) == 0 {
-				x.because("Service %s exists in namespace %s, not in %s", n.Name, o.Namespace, n.Namespace)
-			}
-			x.advise("ask for %s", x.full(append(below, o.Name, o.Namespace, "svc")...))
-		case o.Namespace == n.Namespace && typo.Similar(o.Name, n.Name):
-			x.advise("did you mean %s?", x.full(append(below, o.Name, o.Namespace, "svc")...))
+	x.r.Missing = n
+	for namespace := range x.s.Namespaces() {
+		s := x.s.Service(model.ServiceName{Namespace: namespace, Name: n.Name})
+		if s == nil {
+			continue
+		}
+		x.r.Like = append(x.r.Like, s)
+		if len(x.r.Advice) == 0 {
+			x.because("Service %s exists in namespace %s, not in %s", n.Name, namespace, n.Namespace)
+		}
+		x.advise("ask for %s", x.full(append(below, n.Name, namespace, "svc")...))
+	}
+	for s := range x.s.ServicesIn(n.Namespace) {
+		if typo.Similar(s.Name.Name, n.Name) {
+			x.r.Like = append(x.r.Like, s)
+			x.advise("did you mean %s?", x.full(append(below, s.Name.Name, n.Namespace, "svc")...))
 		}
 	}
 }

@@ -6,25 +6,43 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
 var updatePage = flag.Bool("update-page", false, "write the codes into the reference")
 
+func TestEachCodeHasOneRowInTheTable(t *testing.T) {
+	source, err := os.ReadFile("code.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var declared, described []string
+	for _, m := range regexp.MustCompile(`Code = "(\w+)"`).FindAllSubmatch(source, -1) {
+		declared = append(declared, string(m[1]))
+	}
+	for _, g := range CodeTable() {
+		for _, row := range g.Rows {
+			described = append(described, string(row.Code))
+		}
+	}
+	if !slices.Equal(declared, described) {
+		t.Errorf("code.go declares\n%v\nbut CodeTable has\n%v", declared, described)
+	}
+}
+
 func TestTheReferenceListsAllCodes(t *testing.T) {
 	const file = "../../docs/reference/findings.md"
-	code, codeErr := os.ReadFile("code.go")
 	page, err := os.ReadFile(file)
-	if err := errors.Join(codeErr, err); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 	want, _, _ := strings.Cut(string(page), "\n## ")
-	for _, m := range regexp.MustCompile(`// (.*)\.\nconst \(|Code = "(\w+)" +// (.*)`).FindAllSubmatch(code, -1) {
-		if m[1] != nil {
-			want += fmt.Sprintf("\n## %s\n\n| Code | Meaning |\n|---|---|\n", m[1])
-		} else {
-			want += fmt.Sprintf("| `%s` | %s |\n", m[2], m[3])
+	for _, g := range CodeTable() {
+		want += fmt.Sprintf("\n## %s\n\n| Code | Meaning |\n|---|---|\n", g.Title)
+		for _, row := range g.Rows {
+			want += fmt.Sprintf("| `%s` | %s |\n", row.Code, row.Meaning)
 		}
 	}
 	if *updatePage {

@@ -14,6 +14,7 @@ type Finding struct {
 	// so a new problem counts as a difference.
 	Shared bool
 	Text   string
+	Fix    string // the change that most likely removes it; may be empty
 }
 
 // FormatText makes the text of every Finding. A test replaces it, to prove that no decision depends on a wording.
@@ -25,6 +26,14 @@ func (c Code) Findingf(format string, v ...any) Finding {
 		_ = fmt.Sprintf(format, v...) // lets go vet check the callers
 	}
 	return Finding{Code: c, Text: FormatText(format, v...)}
+}
+
+// With returns a Finding with this code, a text and a fix. It is the zero value if the text is empty.
+func (c Code) With(text, fix string) Finding {
+	if text == "" {
+		return Finding{}
+	}
+	return c.Findingf("%s", text).Fixf("%s", fix)
 }
 
 // Sharedf returns a Finding that is Shared.
@@ -46,6 +55,12 @@ func (f Finding) SharedIf(shared bool) Finding {
 	return f
 }
 
+// Fixf sets Fix.
+func (f Finding) Fixf(format string, v ...any) Finding {
+	f.Fix = fmt.Sprintf(format, v...)
+	return f
+}
+
 // CausedBy sets Cause.
 func (f Finding) CausedBy(kind string, name ObjectName) Finding {
 	f.Cause = ObjectRef{Kind: kind, ObjectName: name}
@@ -63,10 +78,11 @@ func (f *Finding) OrZero() Finding {
 	return *f
 }
 
-func (f Finding) String() string { return f.Text }
+// String says what happened, and then what to do.
+func (f Finding) String() string { return f.Text + Prefixed("; ", f.Fix) }
 
-// MarshalText leaves only the text, because the released JSON has lists of sentences.
-func (f Finding) MarshalText() ([]byte, error) { return []byte(f.Text), nil }
+// MarshalText leaves only the sentence, because the released JSON has lists of sentences.
+func (f Finding) MarshalText() ([]byte, error) { return []byte(f.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (f *Finding) UnmarshalText(text []byte) error {
@@ -95,7 +111,7 @@ func (all Findings) Has(c Code) bool {
 // Texts returns the sentences.
 func (all Findings) Texts() (texts []string) {
 	for _, f := range all {
-		texts = append(texts, f.Text)
+		texts = append(texts, f.String())
 	}
 	return texts
 }

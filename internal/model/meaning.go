@@ -1,17 +1,139 @@
 package model
 
-import (
-	_ "embed"
-	"regexp"
+// More is a set of kinds of objects. Further objects of these kinds, which were not read, could remove a Finding.
+type More uint8
+
+// The kinds. Finding.Cause says where to look for them.
+const (
+	MoreServices    More = 1 << iota // the Service that is the Cause
+	MoreBackends                     // pods or EndpointSlices behind that Service
+	MorePolicies                     // in the namespace of the Cause
+	MoreClients                      // pods in that namespace
+	MoreRoutes                       // Ingresses and routes for the host that is the name of the Cause
+	MoreMiddlewares                  // the Middleware that is the Cause
 )
 
-//go:embed code.go
-var codes string
+// CodeRow describes one Code.
+type CodeRow struct {
+	Code      Code
+	ChangedBy More
+	Meaning   string
+}
 
-// Meaning returns the comment of a code, which is also its line in the reference.
-func (c Code) Meaning() string {
-	if m := regexp.MustCompile(`"` + regexp.QuoteMeta(string(c)) + `" +// (.*)`).FindStringSubmatch(codes); m != nil {
-		return m[1]
+// CodeGroup is a section of the reference of findings.
+type CodeGroup struct {
+	Title string
+	Rows  []CodeRow
+}
+
+// Row returns the description of a code. One of a later release means just its name.
+func (c Code) Row() CodeRow {
+	for _, g := range CodeTable() {
+		for _, row := range g.Rows {
+			if row.Code == c {
+				return row
+			}
+		}
 	}
-	return string(c) // of a later release
+	return CodeRow{Code: c, Meaning: string(c)}
+}
+
+// CodeTable describes all codes.
+func CodeTable() []CodeGroup {
+	return []CodeGroup{
+		{"Settings", []CodeRow{
+			{ValueInvalid, 0, "a field, annotation, ConfigMap key or flag has an invalid value"},
+			{SettingIgnored, 0, "a valid setting has no effect"},
+			{SnippetForbidden, 0, "ingress-nginx would reject a snippet that minato accepts"},
+			{ForeignAnnotation, 0, "an annotation is meant for another load balancer"},
+			{ConfigMapUnusable, 0, "a ConfigMap is missing, or cannot be read"},
+			{SecretUnusable, 0, "a Secret with passwords, a CA or a certificate is unusable"},
+		}},
+		{"Services", []CodeRow{
+			{SliceUnused, 0, "the endpoints of an EndpointSlice get no traffic"},
+			{NoEndpoints, MoreBackends, "a Service or one of its ports has no ready endpoint"},
+			{PortUndeclared, MoreBackends, "no container declares the targetPort"},
+			{PortClosed, MoreBackends, "no process seems to listen on the targetPort"},
+			{PortUnprobed, MoreBackends, "the pods' kubelet probes use a port other than the targetPort"},
+			{AliasBroken, MoreServices, "the externalName does not resolve"},
+			{AddressConflict, 0, "an IP and port of the Service are already in use"},
+			{AddressMissing, 0, "a Service or a Gateway has no LoadBalancer IP"},
+			{AddressUnreachable, 0, "external clients cannot reach the LoadBalancer IP"},
+			{PortMissing, 0, "the Service does not have the port that the client connects to"},
+			{NoLocalEndpoint, 0, "the traffic policy is Local, and the node has no endpoint"},
+			{EndpointUnreachable, 0, "the address of an endpoint leads to no pod or machine"},
+			{SelectorTooWide, 0, "the selector also matches the pods of another workload"},
+			{AddressUnused, 0, "no Service, pod or node answers at the address"},
+			{AddressInternal, 0, "only pods and nodes can reach the address"},
+			{SourceDenied, 0, "the source ranges or the allowlist do not include the client"},
+		}},
+		{"DNS names", []CodeRow{
+			{NameMissing, MoreServices, "no Service has the name"},
+			{NameMistaken, MoreServices, "the name does not resolve, but a similar Service or pod exists"},
+			{NameOutside, 0, "a name outside the cluster has no address, or an unexpected one"},
+			{NameOverridden, MoreServices, "a rule in the Corefile decides about the name"},
+			{DNSUnused, 0, "the name exists only in the cluster's DNS, which the client does not use"},
+			{DNSUnavailable, 0, "the cluster's DNS or its upstream servers do not answer"},
+		}},
+		{"Nodes and the network", []CodeRow{
+			{NodeUnavailable, 0, "a node on the path, or its proxy, does not work"},
+			{KernelDiffers, 0, "the rules in a node's kernel differ from the expected ones"},
+			{HostBlocks, 0, "the host's firewall or routes block the connection"},
+			{HTTPProxyUsed, 0, "the client's http_proxy sends a request for the cluster elsewhere"},
+			{ProbeFailed, 0, "the real connection of `--probe` failed, or got no answer"},
+		}},
+		{"Ingresses, Gateways and routes", []CodeRow{
+			{ClassUnserved, 0, "no controller serves the object"},
+			{AddressShared, 0, "several classes share one IP address"},
+			{Closed, 0, "requests fail closed: minato cannot enforce a security setting"},
+			{ProtectionWeak, 0, "some clients can bypass an allowlist or mTLS"},
+			{AuthUnreachable, 0, "the external authentication service has no ready endpoint"},
+			{CertificateMissing, 0, "the Secret of a host has no usable certificate"},
+			{CertificateUnused, 0, "clients get a different certificate from the configured one"},
+			{HostTaken, 0, "two namespaces or Ingresses claim the same host"},
+			{PathTaken, 0, "a conflicting rule gets the traffic instead"},
+			{CanaryUnused, 0, "a canary gets no requests"},
+			{BackendMissing, MoreServices, "the Service of a backend does not exist"},
+			{BackendPortMissing, 0, "the Service of a backend does not have the port"},
+			{BackendNotPermitted, 0, "no ReferenceGrant allows the backend"},
+			{BackendInvalid, 0, "the backend cannot be used for another reason"},
+			{BackendNotReady, 0, "the Service of a backend has no ready endpoint"},
+			{BackendProtocol, 0, "the client or the proxy sends plain HTTP to a TLS port, or the reverse"},
+			{PathLiteral, 0, "a path looks like a pattern, but is matched literally"},
+			{CertificateExpired, 0, "the certificate of a host has expired"},
+			{ListenerInvalid, 0, "a listener or a ListenerSet is invalid, and serves no traffic"},
+			{RouteDetached, 0, "a route is not attached to any listener"},
+			{RuleInvalid, 0, "a rule of a route cannot be applied"},
+			{PolicyInvalid, 0, "a BackendTLSPolicy is not accepted"},
+			{RouteMissing, MoreRoutes, "no Ingress or route has a rule for the request"},
+			{ListenerMissing, 0, "the Gateway has no listener for the port or the host"},
+			{RedirectLoop, 0, "the redirects do not end"},
+			{BackendFailing, 0, "a proxy reports that a backend has failed"},
+			{CertificateInvalid, 0, "clients reject the certificate for another reason"},
+			{MiddlewareMissing, MoreMiddlewares, "a Middleware of a Traefik route does not exist"},
+		}},
+		{"NetworkPolicies", []CodeRow{
+			{PolicyBlocks, MorePolicies, "NetworkPolicies block the client, all clients, or the proxy"},
+			{PolicyBlocksDNS, MorePolicies, "NetworkPolicies block DNS"},
+			{PolicyBlocksWebhook, MorePolicies, "the API server is blocked from an admission webhook"},
+			{PolicyBlocksOutside, MorePolicies, "the pods of an exposed port deny external clients"},
+			{PolicyPeerMissing, MorePolicies | MoreClients, "the rules for a port select only pods that do not exist"},
+			{NamespaceLabelMissing, 0, "a rule selects a namespace by a label that is not set"},
+			{PolicyMismatch, MorePolicies, "a policy would allow the connection, but has a wrong port, label or name"},
+			{PolicySelectsNothing, MoreClients, "a selector matches no pod, but nearly matches one"},
+		}},
+		{"Manifests", []CodeRow{
+			{ManifestInvalid, 0, "a file cannot be read or rendered, or the API would reject an object"},
+			{ChartFails, 0, "Helm cannot render a chart with the values of its release"},
+			{VariableUndefined, 0, "no source of Flux's postBuild defines a variable"},
+			{NotDeployed, 0, "Argo CD excludes objects of this kind by default"},
+		}},
+		{"Parts of a connection that `explain` has not checked", []CodeRow{
+			{Unchecked, 0, "anything that only a real connection would show"},
+			{UncheckedPath, 0, "whether the backend serves the path with its prefix"},
+			{UncheckedObject, 0, "an object that was not read, or the class or access control of an Ingress"},
+			{UncheckedPolicy, 0, "policies that were not read or not evaluated"},
+			{UncheckedDetour, 0, "a service mesh or an HTTP proxy, which may intercept the connection"},
+		}},
+	}
 }

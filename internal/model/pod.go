@@ -22,6 +22,7 @@ type Pod struct {
 	HostPorts       []HostPort
 	Containers      []string // names of its containers, including init containers
 	Owner           string   // the workload that made it, as "Deployment web"; empty if there is none
+	Account         string   // its ServiceAccount
 	Trouble         string   // why it is not ready, as its status says; empty if it is ready
 	// Crashed names a container whose last run has ended with an error; empty if there is none.
 	Crashed string

@@ -24,7 +24,7 @@ type Explanation struct {
 	Outcome   string      // in one sentence
 	Others    []string
 	Advice    []string
-	Unserved  []ingress.Neglect // the Ingresses of a host without rules; Advice has them too
+	Unserved  model.Findings // the Ingresses of a host without rules; Advice has them too
 }
 
 // Explain follows a request with the same functions as the proxy. path is escaped, as clients send it.
@@ -56,9 +56,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 			}
 		}
 		e.Unserved = ingress.Unserved(p.snapshot, host)
-		for _, n := range e.Unserved {
-			e.Advice = append(e.Advice, n.Cause+"; "+n.Cure)
-		}
+		e.Advice = e.Unserved.Texts()
 		return e
 	}
 	e.Host = h.Name

@@ -23,7 +23,7 @@ func loadBalancerDefaults(c instance.Config) source.LoadBalancerDefaults {
 		}
 	}
 	if c.Host {
-		d.Advice = "no addresses are set aside for load balancers; choose some of your network that your router does not give out, " +
+		d.Advice = "choose some of your network that your router does not give out, " +
 			"and start with `minato up --host --lb-range FIRST-LAST`, or name them in an IPAddressPool"
 	}
 	if len(ranges) > 0 {

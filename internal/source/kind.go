@@ -8,6 +8,7 @@ import (
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -50,6 +51,9 @@ var (
 	ServiceCIDRKind   = builtIn(networkingv1.GroupName, "servicecidrs", &networkingv1.ServiceCIDR{})
 	DeploymentKind    = builtIn(appsv1.GroupName, "deployments", &appsv1.Deployment{})
 	DaemonSetKind     = builtIn(appsv1.GroupName, "daemonsets", &appsv1.DaemonSet{})
+	StatefulSetKind   = builtIn(appsv1.GroupName, "statefulsets", &appsv1.StatefulSet{})
+	JobKind           = builtIn(batchv1.GroupName, "jobs", &batchv1.Job{})
+	CronJobKind       = builtIn(batchv1.GroupName, "cronjobs", &batchv1.CronJob{})
 
 	ValidatingWebhookKind = builtIn(admissionv1.GroupName, "validatingwebhookconfigurations",
 		&admissionv1.ValidatingWebhookConfiguration{})

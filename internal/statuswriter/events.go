@@ -103,7 +103,7 @@ func (w *Writer) failure(s *model.Snapshot, p *ipam.Plan) error {
 		all = append(all, fmt.Sprintf("%s: %s%s", l.Origin, l.Problem, consequence(l)))
 	}
 	for _, d := range p.Decisions {
-		if b, failed := w.backoff[d.Service]; failed && d.Problem == "" {
+		if b, failed := w.backoff[d.Service]; failed && d.Problem.Text == "" {
 			all = append(all, b.err.Error())
 		}
 	}
@@ -117,7 +117,7 @@ func (w *Writer) failure(s *model.Snapshot, p *ipam.Plan) error {
 func unmet(p *ipam.Plan) string {
 	var all []string
 	for _, d := range p.Decisions {
-		if d.Problem != "" {
+		if d.Problem.Text != "" {
 			all = append(all, fmt.Sprintf("%s: %s", d.Service, d.Problem))
 		}
 	}

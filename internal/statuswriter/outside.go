@@ -31,9 +31,9 @@ func (a API) addressProblems(l *model.LoadBalancing, decisions []ipam.Decision) 
 	for _, d := range decisions {
 		svc := events.Service(d.Service)
 		switch outside, _ := a.outside(l, d.Addrs); {
-		case d.Problem != "" && d.Foreign:
-			all.Add(svc, servedElsewhere, d.Problem)
-		case d.Problem != "":
+		case d.Problem.Text != "" && d.Foreign:
+			all.Add(svc, servedElsewhere, d.Problem.String())
+		case d.Problem.Text != "":
 			all.Add(svc, "AllocationFailed", fmt.Sprintf("Failed to allocate IP for %q: %s", d.Service, d.Problem))
 		case outside != "" && !d.Foreign:
 			all.Add(svc, outsideNetwork, outside)

@@ -8,10 +8,10 @@
 // Each line of requests.txt has a URL, the status, and the Services that answered ("-" if none did). To add a request,
 // add a line with its URL. To record again, run these commands as root:
 //
-//	micromamba create -y -p /tmp/traefik -c conda-forge traefik
-//	go test -c -o /tmp/traefikoracle.test ./test/traefikoracle
+//	micromamba create -y -p ~/traefik -c conda-forge traefik
+//	go test -c -o ~/record ./test/traefikoracle
 //	cd test/traefikoracle
-//	unshare -n sh -c 'ip link set lo up && /tmp/traefikoracle.test -test.run Record -original /tmp/traefik/bin/traefik'
+//	unshare -n sh -c 'ip link set lo up && ~/record -test.run Record -original ~/traefik/bin/traefik'
 //
 // With -test.v, the test prints Traefik's log, which says why a route was dropped.
 package traefikoracle

@@ -80,8 +80,8 @@ func failOn(t *testing.T, action string, err error) {
 	}
 }
 
-// manifest has the fields that are needed to derive EndpointSlices.
-type manifest struct {
+// resource has the fields that are needed to derive EndpointSlices.
+type resource struct {
 	Kind     string
 	Metadata struct{ Name, Namespace string }
 	Spec     struct {
@@ -97,11 +97,11 @@ type manifest struct {
 func loadCluster(t *testing.T) map[string][]string {
 	text, err := os.ReadFile("testdata/cluster.yaml")
 	failOn(t, "read the manifests", err)
-	resources, kinds := map[string][]string{}, map[string][]manifest{}
+	resources, kinds := map[string][]string{}, map[string][]resource{}
 	for document := range strings.SplitSeq(string(text), "\n---\n") {
 		object, err := yaml.YAMLToJSONStrict([]byte(document))
 		failOn(t, "parse "+document, err)
-		var m manifest
+		var m resource
 		failOn(t, "decode "+document, json.Unmarshal(object, &m))
 		resource := strings.ToLower(m.Kind) + "s"
 		resources[resource] = append(resources[resource], string(object))
@@ -119,13 +119,13 @@ func loadCluster(t *testing.T) map[string][]string {
 	return resources
 }
 
-func selectsPods(t *testing.T, service manifest, deployments []manifest) bool {
+func selectsPods(t *testing.T, service resource, deployments []resource) bool {
 	if service.Spec.Selector == nil {
 		return false
 	}
 	var selector map[string]string
 	failOn(t, "decode the selector of "+service.Metadata.Name, json.Unmarshal(service.Spec.Selector, &selector))
-	return slices.ContainsFunc(deployments, func(deployment manifest) bool {
+	return slices.ContainsFunc(deployments, func(deployment resource) bool {
 		for key, value := range selector {
 			if deployment.Spec.Template.Metadata.Labels[key] != value {
 				return false

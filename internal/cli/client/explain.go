@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -22,6 +23,7 @@ import (
 type explainFlags struct {
 	query           explain.Query
 	all, everywhere bool
+	strict, calls   bool
 	output          string
 	files           manifestFlags
 	exceptions      []check.Exception
@@ -43,12 +45,13 @@ func explainCommand(o *Options) *cobra.Command {
 			"not have to be installed.\n" +
 			"With -f or -k, it reads manifests or a repository (kustomize, Flux, Argo CD), and needs no cluster.\n" +
 			"Exit code 0: delivered; 3: refused; 4: dropped; 5: no such name.\n" +
+			"With --strict, exit code 6: the answer is not certain.\n" +
 			"With --all, there is no DEST. Exit code 0: nothing found; 3: something is broken; 6: a\n" +
-			"finding is doubtful (a warning).",
+			"finding is doubtful (a warning). Findings about the calls of workloads count only with --strict.",
 		Example: "  minato explain nginx:80 --from pod/default/debugger\n  minato explain 172.30.0.11:30080 --from lan\n" +
 			"  minato explain https://shop.example.com/cart --from lan\n" +
 			"  minato explain web.shop:80 --from deploy/cart -n shop --context production\n  minato explain --all -A\n" +
-			"  minato explain --all -f . -o github\n  minato explain --all -k overlays/prod\n" +
+			"  minato explain --all -f . --strict -o github\n  minato explain --all -k overlays/prod\n" +
 			"  minato explain --all -f . --helm --helm-download",
 		RunE: func(c *cobra.Command, args []string) error {
 			if err := cmp.Or(e.read(args), e.probe.check(c)); err != nil {
@@ -65,7 +68,7 @@ func explainCommand(o *Options) *cobra.Command {
 				return e.checkInstance(c, o)
 			}
 			values := url.Values{"dest": {q.To}, "from": {q.From}, "protocol": {q.Protocol},
-				"namespace": {e.scope(o.namespace())}, "output": {e.output}}
+				"namespace": {e.scope(o.namespace())}, "output": {e.output}, "strict": {strconv.FormatBool(e.strict)}}
 			e.screen.addTo(values)
 			if e.probe.on {
 				return e.probe.inInstance(c, o, values)
@@ -74,7 +77,10 @@ func explainCommand(o *Options) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&e.all, "all", false,
-		"check every Service, Ingress, Gateway and route of the namespace, and list the broken ones")
+		"check every Service, Ingress, Gateway and route of the namespace, and the addresses that its workloads call")
+	c.Flags().BoolVar(&e.calls, "calls", false, "also list the calls of all workloads, with their verdicts; implies --all")
+	c.Flags().BoolVar(&e.strict, "strict", false,
+		"exit with code 6 if the answer is not certain or, with --all, if a call of a workload is doubtful")
 	c.Flags().BoolVarP(&e.everywhere, "all-namespaces", "A", false, "check all namespaces; implies --all")
 	e.files.add(c)
 	c.Flags().Var(ListValue(&e.exceptions, check.ParseException), "ignore",
@@ -95,7 +101,7 @@ func explainCommand(o *Options) *cobra.Command {
 
 // read takes the destination, and checks that the flags fit together.
 func (e *explainFlags) read(args []string) error {
-	e.all = e.all || e.everywhere
+	e.all = e.all || e.everywhere || e.calls
 	switch args = e.files.takePaths(args, !e.all); {
 	case len(args) > 1 && !e.all:
 		return fmt.Errorf("explain takes one destination, but got %d: %s", len(args), strings.Join(args, " "))
@@ -139,7 +145,7 @@ func (e *explainFlags) askCluster(c *cobra.Command) error {
 		return err
 	}
 	err = e.probe.inCluster(c, e.target, cluster, e.query, &r)
-	return cmp.Or(err, printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.Verdict.ExitCode()))
+	return cmp.Or(err, printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.ExitCode(e.strict)))
 }
 
 // printAnswer prints an answer in a format, and returns its exit code as an error.

@@ -31,5 +31,5 @@ func (e *explainFlags) askFiles(c *cobra.Command) error {
 	}
 	// An object with an error is missing from the answer, so the error decides the exit code.
 	return cmp.Or(manifestErrors(unread),
-		printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.Verdict.ExitCode()))
+		printAnswer(c.OutOrStdout(), e.output, r, e.screen.result, r.ExitCode(e.strict)))
 }

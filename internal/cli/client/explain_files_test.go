@@ -74,7 +74,7 @@ func TestExplainAnswersFromManifests(t *testing.T) {
 		{"an Ingress with a wrong port", "--all", change("number: 80", "number: 81"), 3, []string{"stdin:29: Ingress"}},
 		{"an Ingress with a wrong name", "--all", change("      name: web", "      name: cart"), 3, []string{"stdin:28: "}},
 		{"an operator's Service", "--all", change("      name: web", "      name: db-ui") + operator, 0, []string{
-			"Service default/db-ui, a backend of Ingress shop: an operator may make it for Database default/db",
+			"Service default/db-ui, which Ingress shop uses: an operator may make it for Database default/db",
 			"the backends of Service default/db: an operator", "other kinds: Database.example.org"}},
 		{"all namespaces", "--all -n other", change("{name: web}", "{name: web, namespace: shop}"), 3,
 			[]string{"Ingress other/shop"}},

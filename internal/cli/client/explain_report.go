@@ -37,7 +37,9 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 }
 
 func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
-	r.Ignore(e.exceptions)
+	if r.Ignore(e.exceptions); !e.calls {
+		r.Calls = nil
+	}
 	output, text := e.output, e.screen.report
 	switch output {
 	case outputSARIF:
@@ -47,5 +49,5 @@ func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
 	case outputGitHub:
 		output, text = controlsocket.Text, printer.GitHub
 	}
-	return printAnswer(c.OutOrStdout(), output, r, text, r.ExitCode())
+	return printAnswer(c.OutOrStdout(), output, r, text, r.ExitCode(e.strict))
 }

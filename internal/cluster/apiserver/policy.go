@@ -140,6 +140,13 @@ func agentRole() rbacv1.ClusterRole {
 			// explain finds the NetworkPolicies that keep the API from a webhook.
 			rule("admissionregistration.k8s.io", []string{"list"}, "validatingwebhookconfigurations",
 				"mutatingwebhookconfigurations"),
+			// explain says that these have no effect.
+			rule("cilium.io", []string{"list"}, "ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"),
+			rule("traefik.io", []string{"list"}, "*"),
+			rule("traefik.containo.us", []string{"list"}, "*"),
+			// explain reads minato.io/ignore of workloads.
+			rule("apps", []string{"list"}, "daemonsets"),
+			rule("batch", []string{"list"}, "jobs", "cronjobs"),
 			// explain says why a pod is missing or not ready.
 			rule("apps", []string{"list"}, "deployments", "statefulsets"),
 			rule("", []string{"list"}, "events"),

@@ -196,7 +196,8 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		{"a sidecar accepts everything", blocked, network{address: ok, backends: ok, sidecar: "istio-proxy"},
 			"dropped: a policy blocks it", []string{"whether the pods listen", "sidecar istio-proxy"}},
 		{"UDP without an answer", udp, network{address: silent, backends: silent},
-			"delivered: to one of 2 backends; but the probe got no answer", []string{"proves nothing", "whether the pods listen", "!differs"}},
+			"probably delivered: to one of 2 backends; but the probe got no answer",
+			[]string{"proves nothing", "whether the pods listen", "!differs"}},
 		{"UDP is refused", udp, network{address: silent, backends: refused, sockets: "0: 00000000:0035 00000000:0000 07"},
 			"refused: 2 of 2 backends refuse: nothing listens at port 8080 in pod shop/web-0, only at 53", nil},
 		{"an error of the program", byURL, network{address: ok, backends: ok, http: "HTTP/1.1 503 Busy"},
@@ -232,7 +233,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		}, network{}, "dropped: it is pending", []string{"no address to try"}},
 		{"an allowlist that may apply", func(r *explain.Result) {
 			r.Asked.URL, r.HTTP = &url.URL{Scheme: "http", Host: "web"}, &explain.Request{}
-			r.Asked.Forbidden = explain.Diagnosis{Cause: "the allowlist", Cure: "allow it"}
+			r.Asked.Forbidden = model.Finding{Text: "the allowlist", Fix: "allow it"}
 		}, network{address: ok, backends: ok, http: "HTTP/1.1 403 Forbidden"}, "refused: ", []string{"403: the allowlist"}},
 		{"another DNS server", func(r *explain.Result) { r.Asked.Servers = []netip.Addr{clusterIP} },
 			network{name: Silent, server: "192.0.2.53", address: ok, backends: ok}, "no such name: ",
@@ -263,8 +264,8 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 		{"the backend does not know the prefix", func(r *explain.Result) {
 			ingress(r)
 			r.NotChecked = model.UncheckedPath.Each("whether the backend knows the path /")
-		}, network{address: ok, backends: ok, http: "HTTP/1.1 404 Not Found"}, "delivered: the probe got HTTP status 404",
-			[]string{"; but the backend gets the whole path", "rewrite-target"}},
+		}, network{address: ok, backends: ok, http: "HTTP/1.1 404 Not Found"},
+			"probably delivered: the probe got HTTP status 404", []string{"; but the backend gets the whole path", "rewrite-target"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := delivered("node1", "node2")

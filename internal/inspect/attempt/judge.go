@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 	"minato/internal/text/plural"
 )
 
@@ -39,6 +40,14 @@ type finding struct {
 	advice  []string
 	certain bool // the sockets of a pod show the cause
 	local   bool // that is the address at which the program listens, not its port
+}
+
+// code is the kind of a failure.
+func (f finding) code() model.Code {
+	if f.certain && f.fault == "" && f.cause == "" {
+		return model.PortClosed
+	}
+	return f.fault.Code()
 }
 
 func (j *judge) addr() netip.AddrPort { return netip.AddrPortFrom(j.seen.Addr, j.steps.Port) }
@@ -105,10 +114,10 @@ func (j *judge) conclude() {
 	r.Probe = &explain.Probe{From: j.seen.From, Steps: j.record(), Untried: j.untried}
 	if doubt, advice := j.statusDoubt(); doubt != "" && r.Doubt == "" && r.Verdict == explain.Delivered &&
 		f.fault == "" {
-		r.Suspect(doubt, advice)
+		r.Suspect(model.ProbeFailed.With(doubt, advice))
 	}
 	j.updateUnchecked(f)
-	calculated, found := r.Verdict, explain.Diagnosis{Cause: f.cause, Cure: cmp.Or(f.advice...)}
+	calculated, found := r.Verdict, model.Finding{Code: f.code(), Text: f.cause, Fix: cmp.Or(f.advice...)}
 	switch {
 	case f.verdict == "":
 		return
@@ -118,7 +127,8 @@ func (j *judge) conclude() {
 		r.Notes = append(r.Notes, fmt.Sprintf("the router may have chosen another node than %s, at which the "+
 			"connection is %s", r.Node, strings.TrimSuffix(string(calculated)+": "+r.Reason, ": ")))
 		r.Verdict, r.Reason, r.Doubt = f.verdict, f.reason, ""
-		r.Advice, r.Cause, r.Cure = append(r.Advice, f.advice...), found.Cause, found.Cure
+		r.Advice = append(r.Advice, f.advice...)
+		r.SetDiagnosis(found)
 		return
 	case f.verdict != calculated:
 		r.Probe.Calculated, r.Probe.CalculatedReason = calculated, r.Reason
@@ -135,7 +145,7 @@ func (j *judge) conclude() {
 		}
 	case doubt != "" && !f.certain && !slices.Equal(r.Advice, f.advice): // the doubt may be the cause
 		r.Reason, r.Advice = f.reason+"; "+doubt, slices.Concat(r.Advice, f.advice)
-		r.Cure = cmp.Or(r.Cure, found.Cure)
+		r.Cure = cmp.Or(r.Cure, found.Fix)
 	case f.verdict == explain.Delivered:
 		r.Reason, r.Advice = f.reason+", although the calculation says "+string(calculated), f.advice
 	case calculated == explain.Delivered || calculated == explain.NoSuchName || f.verdict == explain.NoSuchName ||
@@ -145,10 +155,10 @@ func (j *judge) conclude() {
 			r.Advice = slices.Concat(r.OtherPods, f.advice)
 		}
 		behind := r.Diagnosis()
-		r.Cause, r.Cure = found.Cause, cmp.Or(r.Advice...)
+		r.SetDiagnosis(found.Fixf("%s", cmp.Or(r.Advice...)))
 		// A Gateway with a fault may have no address, and so no DNS record.
-		if f.verdict == explain.NoSuchName && calculated == explain.Refused && r.Gateway != nil && behind.Cause != "" {
-			r.Cause, r.Cure = behind.Cause+"; also, "+f.reason, cmp.Or(behind.Cure, r.Cure)
+		if f.verdict == explain.NoSuchName && calculated == explain.Refused && r.Gateway != nil && behind.Text != "" {
+			r.Cause, r.Cure = behind.Text+"; also, "+f.reason, cmp.Or(behind.Fix, r.Cure)
 		}
 	default: // some networks reject what others drop, for the same reason
 		r.Probe.CalculatedReason = ""
@@ -236,10 +246,10 @@ func (j *judge) success(connected bool) finding {
 		return finding{verdict: explain.Refused}
 	case j.r.Gateway != nil && j.r.Verdict != explain.Delivered && j.steps.URL == nil:
 		return finding{} // a proxy accepts a connection before it closes it
-	case status == 403 && j.r.Asked.Forbidden.Cause != "":
+	case status == 403 && j.r.Asked.Forbidden.Text != "":
 		d := j.r.Asked.Forbidden
-		return finding{verdict: explain.Refused, reason: explain.ForbiddenReason(d), cause: d.Cause,
-			advice: []string{d.Cure}, certain: true}
+		return finding{verdict: explain.Refused, reason: explain.ForbiddenReason(d), cause: d.Text,
+			advice: []string{d.Fix}, certain: true}
 	case status != 0:
 		f.reason = fmt.Sprintf("the probe got HTTP status %d from %s", status, j.addr())
 	case !connected, j.seen.Sidecar != "", j.r.HTTP != nil && j.seen.HTTP.Outcome == Unknown, j.lacksCertificate():

@@ -13,8 +13,8 @@ func TestOnlyALocationWithHTTPSBlamesTheEndOfTLS(t *testing.T) {
 	r := explain.Result{HTTP: &explain.Request{Rewritten: "/"}, Asked: explain.Asked{URL: page}}
 	for location, want := range map[string]string{page.String(): "terminates TLS", "/auth/": "rewrites the path to /"} {
 		d := loopCause(r, Seen{Answer: Answer{Location: location}}, page, []string{page.String(), page.String()})
-		if !strings.Contains(d.Cause, want) {
-			t.Errorf("Location: %s gives %q, want %q", location, d.Cause, want)
+		if !strings.Contains(d.Text, want) {
+			t.Errorf("Location: %s gives %q, want %q", location, d.Text, want)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 )
 
 // redirects follows redirects within the cluster. ended says that it has seen their end, with all certificates on the
@@ -68,7 +69,8 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Seen) (
 			r.Probe.Calculated = explain.Delivered
 		} else if next.Reason != "" {
 			r.Reason = fmt.Sprintf("after the redirect to %s: %s", short, next.Reason)
-			r.Doubt, r.Cause, r.Cure, r.Advice = next.Doubt, next.Cause, next.Cure, next.Advice
+			r.Doubt, r.Advice = next.Doubt, next.Advice
+			r.SetDiagnosis(next.Diagnosis())
 		}
 		last, blind = next, blind || explain.UsesTLS(to) && seen.Certificate == nil
 		r.NotChecked.Add(next.NotChecked...)
@@ -125,7 +127,7 @@ func blameOwnPort(r explain.Result, next *explain.Result) {
 }
 
 // loopCause says why redirects do not end. The request of r has got the last one, which ends the chain.
-func loopCause(r explain.Result, seen Seen, to *url.URL, chain []string) explain.Diagnosis {
+func loopCause(r explain.Result, seen Seen, to *url.URL, chain []string) model.Finding {
 	from, h, short := r.Asked.URL, r.Asked.Hop, explain.Short(to.String())
 	page := from.Hostname() == to.Hostname() && from.Path == to.Path
 	secure := func(c *http.Cookie) bool { return c.Secure }
@@ -134,36 +136,36 @@ func loopCause(r explain.Result, seen Seen, to *url.URL, chain []string) explain
 		forcedBy = r.Asked.ForcesTLS()
 	}
 	switch {
-	case page && r.Asked.SignInLoop.Cause != "":
+	case page && r.Asked.SignInLoop.Text != "":
 		return r.Asked.SignInLoop
 	case r.Asked.Location != nil && r.Asked.Location.String() == to.String():
-		return explain.Diagnosis{Cause: fmt.Sprintf("%s redirects to %s, and the backend or another rule redirects back",
-			r.Proxy(), short), Cure: "remove one of the redirects, or give the program the URL that its clients use"}
+		return model.Finding{Text: fmt.Sprintf("%s redirects to %s, and the backend or another rule redirects back",
+			r.Proxy(), short), Fix: "remove one of the redirects, or give the program the URL that its clients use"}
 	case !explain.UsesTLS(to) && slices.ContainsFunc(parseCookies(seen.Cookies), secure):
-		return explain.Diagnosis{Cause: "the backend sets a cookie with the attribute Secure, which clients do not send " +
-			"back over plain HTTP", Cure: "serve the host over HTTPS, or turn off secure cookies in the program"}
+		return model.Finding{Text: "the backend sets a cookie with the attribute Secure, which clients do not send " +
+			"back over plain HTTP", Fix: "serve the host over HTTPS, or turn off secure cookies in the program"}
 	case r.HTTP != nil && toHTTPS && from.RawQuery == to.RawQuery && h.By != explain.ByPassthrough &&
 		h.Sends != explain.TLS && strings.HasPrefix(seen.Location, "https:"):
 		cure := "turn off the program's own redirect to HTTPS, or let it trust X-Forwarded-Proto"
 		if h.Sends != "" {
 			cure += "; if it has a port for TLS, use that and " + h.SwitchTo(explain.TLS)
 		}
-		return explain.Diagnosis{Cause: "the backend redirects to HTTPS again and again, because " + r.Proxy() +
-			" terminates TLS and sends it plain HTTP", Cure: cure}
+		return model.Finding{Text: "the backend redirects to HTTPS again and again, because " + r.Proxy() +
+			" terminates TLS and sends it plain HTTP", Fix: cure}
 	case forcedBy != "":
-		return explain.Diagnosis{Cause: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
+		return model.Finding{Text: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
 			"so %s redirects to HTTPS again and again", seen.Addr, forcedBy),
-			Cure: "turn off ssl-redirect and force-ssl-redirect there, or let the load balancer send X-Forwarded-Proto " +
+			Fix: "turn off ssl-redirect and force-ssl-redirect there, or let the load balancer send X-Forwarded-Proto " +
 				"and the proxy trust it"}
 	case r.HTTP != nil && r.HTTP.Rewritten != "":
-		return explain.Diagnosis{Cause: fmt.Sprintf("the backend redirects to %s, and %s rewrites the path to %s again",
+		return model.Finding{Text: fmt.Sprintf("the backend redirects to %s, and %s rewrites the path to %s again",
 			explain.Short(to.EscapedPath()), r.Proxy(), explain.Short(r.HTTP.Rewritten)),
-			Cure: "remove the rewrite from " + h.Object + ", or let it keep the rest of the path"}
+			Fix: "remove the rewrite from " + h.Object + ", or let it keep the rest of the path"}
 	}
-	d := explain.Diagnosis{Cause: "the backend redirects to a new URL each time, at last to " + short,
-		Cure: "give the program the URL that its clients use: its scheme, its host and its base path"}
+	d := model.Finding{Text: "the backend redirects to a new URL each time, at last to " + short,
+		Fix: "give the program the URL that its clients use: its scheme, its host and its base path"}
 	if slices.Contains(chain[:len(chain)-1], to.String()) {
-		d.Cause = fmt.Sprintf("the backend redirects %s to %s, which was asked for before", explain.Short(from.String()),
+		d.Text = fmt.Sprintf("the backend redirects %s to %s, which was asked for before", explain.Short(from.String()),
 			short)
 	}
 	return d

@@ -16,7 +16,8 @@ import (
 // reopen takes back a calculated failure above TCP, so that the probe can judge the connection below it.
 func reopen(r *explain.Result) {
 	if r.Fault != "" {
-		r.Verdict, r.Reason, r.Doubt, r.Cause, r.Cure, r.Advice, r.Redirects = explain.Delivered, "", "", "", "", nil, nil
+		r.Verdict, r.Reason, r.Doubt, r.Advice, r.Redirects = explain.Delivered, "", "", nil, nil
+		r.SetDiagnosis(model.Finding{})
 	}
 }
 
@@ -29,7 +30,8 @@ func reconcile(r *explain.Result, calculated explain.Result, settled bool) {
 	case r.Fails() && r.Fault == explain.FaultRedirect && !slices.Equal(r.Redirects, calculated.Redirects):
 	case r.Fails() || !settled: // the calculation knows which object to change
 		r.Verdict, r.Reason, r.Doubt, r.Fault = calculated.Verdict, calculated.Reason, "", calculated.Fault
-		r.Cause, r.Cure, r.Advice, r.Redirects = calculated.Cause, calculated.Cure, calculated.Advice, calculated.Redirects
+		r.Advice, r.Redirects = calculated.Advice, calculated.Redirects
+		r.SetDiagnosis(calculated.Diagnosis())
 	default:
 		r.Fault, r.Reason = "", r.Reason+", although the calculation says "+string(calculated.Verdict)
 	}
@@ -64,25 +66,25 @@ func (j *judge) mismatch() (f finding) {
 	d := h.Mismatch(place, expects, true, "")
 	if b := j.backends; j.r.HTTP == nil && j.r.Kind != "" && j.steps.Port == 443 && expects == explain.Plain &&
 		len(b) > 0 && b[0].Addr.Port() != 443 {
-		d.Cause += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.r.Service, b[0].Addr.Port())
-		d.Cure = "set that targetPort to a port at which the program has TLS, or ask with http://"
+		d.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.r.Service, b[0].Addr.Port())
+		d.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
 	}
 	return finding{verdict: explain.Refused, fault: explain.FaultProtocol, certain: true,
-		reason: explain.ProtocolReason(d), cause: d.Cause, advice: []string{d.Cure}}
+		reason: explain.ProtocolReason(d), cause: d.Text, advice: []string{d.Fix}}
 }
 
 // rejection says why a client rejects a certificate even if it trusts the issuer; the cause is empty if it does not.
-func (c *Certificate) rejection(host string) (d explain.Diagnosis) {
+func (c *Certificate) rejection(host string) (d model.Finding) {
 	switch {
 	case c == nil:
 	case !c.Covers && !c.ByCommonName:
-		return explain.Diagnosis{Cause: fmt.Sprintf("the server shows a certificate for %s, not for %s",
-			explain.SomeOf(c.Names), host), Cure: "give the server a certificate for " + host + ", or use one of its names"}
+		return model.Finding{Text: fmt.Sprintf("the server shows a certificate for %s, not for %s",
+			explain.SomeOf(c.Names), host), Fix: "give the server a certificate for " + host + ", or use one of its names"}
 	case c.Seen.After(c.NotAfter):
 		return explain.Expired("the server's certificate", c.NotAfter)
 	case c.Seen.Before(c.NotBefore):
-		return explain.Diagnosis{Cause: "the server's certificate is valid only from " +
-			c.NotBefore.UTC().Format(time.DateTime) + " UTC", Cure: "check the clocks of the client and the issuer"}
+		return model.Finding{Text: "the server's certificate is valid only from " +
+			c.NotBefore.UTC().Format(time.DateTime) + " UTC", Fix: "check the clocks of the client and the issuer"}
 	}
 	return d
 }
@@ -118,15 +120,16 @@ func judgeCertificate(r *explain.Result, c *Certificate) {
 		return // the question names a Gateway for all hosts, so the host is made up
 	}
 	switch d := c.rejection(host); {
-	case d.Cause != "" && !r.Fails():
+	case d.Text != "" && !r.Fails():
 		if r.Doubt != "" {
 			r.Notef("%s", r.Doubt)
 		}
 		r.Fail(explain.FaultCertificate, explain.CertificateReason(host, d), d)
 		r.Probe.Calculated = explain.Delivered
 	case c != nil && c.ByCommonName && !r.Fails():
-		r.Suspect("the certificate has "+host+" only as its common name, which browsers and Go ignore",
-			"issue the certificate with a subjectAltName")
+		r.Suspect(model.CertificateInvalid.With(
+			"the certificate has "+host+" only as its common name, which browsers and Go ignore",
+			"issue the certificate with a subjectAltName"))
 	}
 }
 
@@ -139,7 +142,7 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Seen) er
 		s.Name, s.Addr = "", a
 	}
 	if proxy.Scheme != "http" || !hostName.MatchString(s.Name) {
-		r.Suspect(d.Cause, d.Cure)
+		r.Suspect(d)
 		return nil
 	}
 	seen, err := f.Run(ctx, s)
@@ -162,7 +165,7 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Seen) er
 		verdict, what = explain.NoSuchName, "has no address"
 	default: // it may want the password, which the probe does not send
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether %s passes the client's request on", proxy.Host))
-		r.Suspect(d.Cause, d.Cure)
+		r.Suspect(d)
 		return nil
 	}
 	r.Advice, r.Probe.Calculated = nil, explain.Delivered

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 )
 
 // server starts one on the loopback, and returns its address. It has TLS if it gets a certificate.
@@ -97,7 +98,7 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 	proxied := func(r *explain.Result) { r.Asked.HTTPProxy = &url.URL{Scheme: "http", Host: proxy} }
 	calculated := func(f explain.Fault) func(*explain.Result) {
 		return func(r *explain.Result) {
-			r.Fail(f, "calculated", explain.Diagnosis{Cause: "the Secret", Cure: "fix it"})
+			r.Fail(f, "calculated", model.Finding{Text: "the Secret", Fix: "fix it"})
 		}
 	}
 	type servers map[string]string
@@ -183,7 +184,7 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 		{"an expired cookie", "http://web/", servers{web: server(t, nil, login("s=1; Max-Age=0"))}, nil,
 			explain.FaultRedirect, "loop"},
 		{"a protected page for signing in", "http://web/", servers{web: server(t, nil, redirect("/login?rd=1"))},
-			func(r *explain.Result) { r.Asked.SignInLoop.Cause = "auth-signin" }, explain.FaultRedirect, "auth-signin"},
+			func(r *explain.Result) { r.Asked.SignInLoop.Text = "auth-signin" }, explain.FaultRedirect, "auth-signin"},
 		{"declared HTTP/2", "http://web/", servers{web: h2cServer(t)}, func(r *explain.Result) { r.Asked.H2C = true }, "",
 			"the probe reached"},
 		{"undeclared HTTP/2", "http://web/", servers{web: h2cServer(t)}, nil, explain.FaultProtocol, "expects HTTP/2"},

@@ -32,7 +32,7 @@ func (j *judge) continueWith(next explain.Result) {
 		if next.Verdict == explain.Delivered && j.gatewayError() {
 			f := j.gatewayFailure(nil)
 			next.Verdict, next.Reason, next.Advice = f.verdict, f.reason, f.advice
-			next.Cause, next.Cure = f.cause, ""
+			next.SetDiagnosis(model.Finding{Code: f.code(), Text: f.cause})
 		} else if next.Verdict == explain.Delivered && last.Status == 0 {
 			next.NotChecked.Add(model.Unchecked.Findingf("the HTTP status: the request got no answer"))
 		}

@@ -20,6 +20,7 @@ func (j *judge) updateUnchecked(f finding) {
 	unanswered := slices.ContainsFunc(seen.Backends, silent) || slices.ContainsFunc(seen.Tries, silent)
 	failed := f.verdict != "" && f.verdict != explain.Delivered
 	if failed || f.verdict != "" && !unanswered {
+		r.CloseGap()
 		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
 			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || seen.Status != http.StatusNotFound)
 		})
@@ -30,7 +31,8 @@ func (j *judge) updateUnchecked(f finding) {
 	var open []string
 	if unanswered {
 		if r.Verdict == explain.Delivered && f.verdict == "" {
-			r.SuspectOnly("the probe got no answer", "try the program's own client: few programs answer the probe's datagram")
+			r.SuspectOnly(model.ProbeFailed.With("the probe got no answer",
+				"try the program's own client: few programs answer the probe's datagram"))
 		}
 		open = append(open, "whether the datagrams arrived: UDP without an answer proves nothing")
 	}

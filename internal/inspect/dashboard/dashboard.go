@@ -10,6 +10,7 @@
 //	state.go      makes the State, with ingress.go, gateway.go, readiness.go and health.go (what is broken)
 //	traffic.go    records who connects to whom, with clients.go (the workload behind an address)
 //	graph.go      joins these connections with those that the objects declare
+//	calls.go      adds those that the settings of workloads name
 //	map.go        chooses the part of the graph that a page gets
 //	pods.go       finds the pods that can be sources
 //	way.go        turns an explanation into the steps that the page draws
@@ -81,6 +82,7 @@ func (c Config) remote() bool { return c.Outage != nil }
 type Answer struct {
 	Verdict        string   `json:"verdict"`
 	Doubtful       bool     `json:"doubtful,omitempty"` // it is delivered, but may fail all the same
+	Unknown        string   `json:"unknown,omitempty"`  // what could change the verdict, and how to find out
 	Cause          string   `json:"cause,omitempty"`    // of a failure or a doubt
 	Cure           string   `json:"cure,omitempty"`
 	Text           string   `json:"text"`
@@ -267,6 +269,7 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 	a := Answer{Verdict: string(result.Verdict), Text: text.String(), Service: result.Service,
 		BackendService: result.Service, Addrs: []string{}, Way: wayOf(result, s.Source.Current()),
 		Cause: result.Cause, Cure: result.Cure, NotChecked: result.NotChecked.Texts(), Doubtful: result.Doubt != "",
+		Unknown: result.Gap.String(),
 		Advice: slices.DeleteFunc(slices.Clone(result.Advice), func(line string) bool { // these are shown first
 			return line == result.Cause || line == result.Cure || line == result.Cause+": "+result.Cure
 		})}

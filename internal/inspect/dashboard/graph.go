@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
@@ -36,9 +37,10 @@ func newGraph(s *model.Snapshot, found findings, f filter, seen traffic) *graph 
 			g.addGateway(gateway)
 		}
 	}
+	workloads := withCallers(seen.workloads, found.calls)
 	for svc := range s.Services() {
 		if svc.GatewayUID == "" || g.aliases[serviceRef(svc.Name)] == nil {
-			g.addService(svc, seen.workloads)
+			g.addService(svc, workloads)
 		}
 	}
 	for i := range s.Ingresses() {
@@ -47,7 +49,19 @@ func newGraph(s *model.Snapshot, found findings, f filter, seen traffic) *graph 
 	for r := range s.GatewayAPI.Routes.Values() {
 		g.addRoute(r)
 	}
+	for _, c := range found.calls {
+		g.addCall(c)
+	}
+	newest := map[[2]model.ObjectRef]time.Time{}
 	for _, l := range seen.links {
+		if ends := [2]model.ObjectRef{l.from, l.to}; l.seen.After(newest[ends]) {
+			newest[ends] = l.seen
+		}
+	}
+	for _, l := range seen.links {
+		if g.vanished(l) != "" && (l.origin == "" || l.seen.Before(newest[[2]model.ObjectRef{l.from, l.to}])) {
+			continue // the client is gone too, or has moved on to another port
+		}
 		g.addLink(l, seen.at.Sub(l.deniedAt) < denialFresh)
 	}
 	return g
@@ -243,14 +257,10 @@ func (g *graph) addLink(l link, fresh bool) {
 		return
 	}
 	if l.to.Kind == "Service" {
-		s := g.snapshot.Service(l.to.ObjectName)
-		if s == nil {
-			return
-		}
-		if i := slices.IndexFunc(s.Ports, func(p model.Port) bool {
-			return p.Protocol.String() == l.protocol && (p.Port == l.port || p.NodePort == l.port)
-		}); i >= 0 {
+		if s, i := g.portOf(l); i >= 0 {
 			e, label = g.toPort(s, i, l.external), portText(s.Ports[i])
+		} else if why := g.vanished(l); why != "" {
+			e.Outcome, e.Reason, e.Question.To = Fails, why, fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
 		}
 		if l.external || l.from.Namespace == "" { // only pods resolve the names of Services
 			e.Question.To = l.addr.String()
@@ -265,9 +275,41 @@ func (g *graph) addLink(l link, fresh bool) {
 	}
 	e.Observed, e.Connections = true, l.count
 	e.Question.From, e.Question.Namespace = l.origin, cmp.Or(l.from.Namespace, e.Question.Namespace)
-	from, to := g.end(l.from), g.end(l.to)
+	to := g.end(l.to)
+	if l.to.Kind == "Service" && g.snapshot.Service(l.to.ObjectName) == nil {
+		to.Detail, to.Outcome, to.Reason = "not found", Fails, g.vanished(l)
+	}
+	g.connectClient(l.from, to, label, e)
+}
+
+// portOf returns the Service of a link, and the index of its port; -1 if there is none.
+func (g *graph) portOf(l link) (*model.Service, int) {
+	s := g.snapshot.Service(l.to.ObjectName)
+	if s == nil {
+		return nil, -1
+	}
+	return s, slices.IndexFunc(s.Ports, func(p model.Port) bool {
+		return p.Protocol.String() == l.protocol && (p.Port == l.port || p.NodePort == l.port)
+	})
+}
+
+// vanished says so if the Service or the port of a link no longer exists; empty otherwise. Such connections are refused
+// at once, so no list of the nodes shows them.
+func (g *graph) vanished(l link) string {
+	switch s, i := g.portOf(l); {
+	case l.to.Kind != "Service" || i >= 0:
+		return ""
+	case s == nil:
+		return "the Service was deleted after these connections"
+	}
+	return fmt.Sprintf("the Service no longer has port %d/%s", l.port, l.protocol)
+}
+
+// connectClient adds an Edge that starts at a workload.
+func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e Edge) {
+	from := g.end(client)
 	if from == to && e.Outcome != Passes { // a failing connection to a workload's own Service needs two boxes
-		from = g.box(l.from, Health{})
+		from = g.box(client, Health{})
 	}
 	if from != to {
 		g.connect(from, to, label, e)

@@ -85,6 +85,8 @@ type findings struct {
 	services, ingresses map[model.ObjectName]Health
 	gateways            map[model.ObjectRef]Health // and routes
 	notChecked          []string
+	calls               []*check.Call
+	doubtful            map[*check.Call]check.Finding // those of the calls that have a finding
 }
 
 // of returns the Health of a Service. A check is older than the snapshot, so it may miss endpoints that the page shows.
@@ -101,13 +103,15 @@ func (s *server) check(ctx context.Context) (findings, error) {
 	}
 	unchecked := slices.Concat(report.Errors, report.NotChecked)
 	out := findings{map[model.ObjectName]Health{}, map[model.ObjectName]Health{}, map[model.ObjectRef]Health{},
-		unchecked[:min(len(unchecked), maxFindings)]}
+		unchecked[:min(len(unchecked), maxFindings)], report.Calls, map[*check.Call]check.Finding{}}
 	for i, f := range report.Findings {
 		o := model.ObjectRef{Kind: f.Kind, ObjectName: model.ObjectName{Namespace: f.Namespace, Name: f.Name}}
-		switch f.Kind {
-		case "Service":
+		switch {
+		case f.Call != nil:
+			out.doubtful[f.Call] = f
+		case f.Kind == "Service":
 			out.services[o.ObjectName] = out.services[o.ObjectName].with(f, i+1)
-		case "Ingress":
+		case f.Kind == "Ingress":
 			out.ingresses[o.ObjectName] = out.ingresses[o.ObjectName].with(f, i+1)
 		default:
 			out.gateways[o] = out.gateways[o].with(f, i+1)

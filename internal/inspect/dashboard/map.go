@@ -42,7 +42,7 @@ type Box struct {
 	Kind      string   `json:"kind"`
 	Namespace string   `json:"namespace,omitempty"`
 	Name      string   `json:"name"`
-	Workload  string   `json:"workload,omitempty"` // behind a Service, such as "Deployment web"; known only with flows
+	Workload  string   `json:"workload,omitempty"` // behind a Service, such as "Deployment web"; may be unknown
 	Detail    string   `json:"detail,omitempty"`   // a few words
 	Outcome   Outcome  `json:"outcome"`
 	Reason    string   `json:"reason,omitempty"`  // for an Outcome other than Passes

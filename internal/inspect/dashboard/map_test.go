@@ -30,7 +30,9 @@ type site struct {
 	t        *testing.T
 	snapshot *model.Snapshot
 	pods     []model.Pod
+	source   *snapshots // of the page
 	findings []check.Finding
+	calls    []*check.Call
 	flows    []flows.Flow
 	begun    []flows.Flow // for a watch
 	allowed  bool         // by the policies as they are now
@@ -84,7 +86,11 @@ func flow(client, service string, port uint16) flows.Flow {
 
 func (s *site) handler() http.Handler {
 	if s.page == nil {
-		c := config(s.snapshot, nil, s.findings...)
+		c := config(s.snapshot, nil)
+		s.source = c.Source.(*snapshots)
+		c.Check = func(context.Context) (check.Report, error) {
+			return check.Report{Findings: s.findings, Calls: s.calls}, nil
+		}
 		c.Pods = func(context.Context) ([]model.Pod, error) { return s.pods, nil }
 		c.Explain = func(context.Context, explain.Query) (explain.Result, error) {
 			return explain.Result{Verdict: map[bool]explain.Verdict{true: explain.Delivered,
@@ -263,7 +269,8 @@ func TestWithoutFlowsTheMapHasTheWaysFromOutsideAndSaysWhy(t *testing.T) {
 func TestANamespaceIsShownWithItsNeighborsAndDNSOnlyOnRequest(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.service(model.ServiceName{Namespace: "data", Name: "db"}, "")
-		s.service(model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, "")
+		s.service(model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, "",
+			func(dns *model.Service) { dns.Ports[0].Port = 53 })
 		s.flows = []flows.Flow{flow("10.1.0.1", "default/web", 80), flow("10.1.0.4", "data/db", 80),
 			flow("10.1.0.1", "kube-system/kube-dns", 53)}
 		s.expect("", "Deployment cart > Service web passes", "Service api > Service data/db passes")
@@ -337,4 +344,36 @@ func TestACardNeverContradictsItsFindings(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRecentArrowsTurnRedWhenTheirPortOrServiceIsGone(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.flows = []flows.Flow{flow("10.1.0.1", "default/web", 80), flow("10.1.0.1", "default/api", 80)}
+		s.expect("", "Deployment cart > Service api passes", "Deployment cart > Service web passes")
+		s.flows = nil
+		s.service(name("web"), "10.1.0.3", func(web *model.Service) { web.Ports[0].Port = 81 })
+		s.source.now = s.snapshot.With(func(e *model.Edit) { e.DeleteService(name("api")) })
+		m := s.expect("", "Deployment cart > Service api fails", "Deployment cart > Service web fails")
+		if !strings.Contains(m.Edges[0].Reason, "deleted") || !strings.Contains(m.Edges[1].Reason, "no longer has port 80") {
+			s.t.Errorf("%+v", m.Edges)
+		}
+		s.flows = []flows.Flow{flow("10.1.0.1", "default/web", 81)}
+		s.expect("", "Deployment cart > Service api fails", "Deployment cart > Service web passes")
+	})
+}
+
+func TestTheMapDrawsTheCallsOfWorkloadsWithoutAnyConnection(t *testing.T) {
+	withSite(t, func(s *site) {
+		call := func(service string, port uint16, verdict explain.Verdict) *check.Call {
+			return &check.Call{Kind: "Deployment", Namespace: "default", Name: "cart", Service: service, Port: port,
+				Pod: model.ObjectName{Namespace: "default", Name: "cart-a"}, Verdict: verdict}
+		}
+		s.calls = []*check.Call{call("default/web", 80, explain.Delivered), call("default/api", 81, explain.Refused),
+			call("", 443, explain.Delivered)}
+		s.findings = []check.Finding{{Severity: check.Doubtful, Code: model.PortMissing, Call: s.calls[1]}}
+		m := s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > Service web passes")
+		if e := m.Edges[1]; e.Observed || e.Question.From != "pod/default/cart-a" {
+			s.t.Errorf("%+v", e)
+		}
+	})
 }

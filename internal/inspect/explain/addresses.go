@@ -6,23 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/net/publicsuffix"
+
 	"minato/internal/model"
 )
 
 // The methods in this file say who has an address.
-
-// Owner returns the Service that has the address a, not counting NodePorts.
-func (w *World) Owner(a netip.Addr) *model.Service {
-	for s := range w.Snapshot.Services() {
-		if slices.Contains(s.ClusterIPs, a) || slices.Contains(s.LoadBalancerAddrs, a) {
-			return s
-		}
-		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Addr.Addr() == a }) {
-			return s
-		}
-	}
-	return nil
-}
 
 // NameOf returns the fully qualified name of a Service, without its final dot.
 func (w *World) NameOf(n model.ServiceName) string {
@@ -37,27 +26,6 @@ func (w *World) Named(name string) *model.Service {
 		return nil
 	}
 	return w.Snapshot.Service(model.ServiceName{Namespace: labels[1], Name: labels[0]})
-}
-
-// FrontendAt finds the frontend at an address. An exact match takes precedence over a NodePort, which exists on every
-// node.
-func (w *World) FrontendAt(a netip.AddrPort, p model.Protocol) (s *model.Service, f model.Frontend, ok bool) {
-	node := w.Snapshot.LocalNode(a.Addr())
-	for svc := range w.Snapshot.Services() {
-		for _, g := range svc.Frontends {
-			if g.Protocol != p || g.Addr.Port() != a.Port() {
-				continue
-			}
-			if g.Addr == a {
-				return svc, g, true
-			}
-			if g.Kind == model.NodePort && node != nil && node.AnswersNodePorts(a.Addr()) &&
-				g.Addr.Addr().Is6() == a.Addr().Is6() {
-				s, f, ok = svc, g, true
-			}
-		}
-	}
-	return s, f, ok
 }
 
 // NodeOfPods returns the node whose pod range contains a; nil if there is none.
@@ -130,4 +98,19 @@ func (w *World) Visible(namespace string) bool {
 func Hidden(namespace string) error {
 	return Questionf("this account may not list the services and endpointslices in namespace %s, where the connection "+
 		"goes; use an account that may", namespace)
+}
+
+// IsLocalName reports whether a name lies in a domain that people use for their own networks.
+func IsLocalName(name string) bool {
+	return slices.Contains(localDomains, name[strings.LastIndexByte(name, '.')+1:])
+}
+
+var localDomains = []string{"lan", "local", "localdomain", "localhost", "home", "homelab", "lab", "internal",
+	"intranet",
+	"corp", "private", "arpa", "test", "example", "invalid", "consul", "docker"}
+
+// IsTopLevel reports whether a label is a top-level domain, on the internet or in local networks.
+func IsTopLevel(label string) bool {
+	_, known := publicsuffix.PublicSuffix(label)
+	return known || IsLocalName(label)
 }

@@ -2,55 +2,74 @@ package explain
 
 import (
 	"cmp"
-	"strings"
+
+	"minato/internal/model"
 )
 
-// Diagnosis is the root cause of a failure or a doubt, and the change that most likely removes it.
-type Diagnosis struct{ Cause, Cure string }
+// Diagnosis returns the root cause of the failure or the doubt, with its fix.
+func (r *Result) Diagnosis() model.Finding {
+	return model.Finding{Code: r.Code, Cause: r.Object, Text: r.Cause, Fix: r.Cure}
+}
 
-// Split reads a message of the usual form "what happened; what to do". The cure is empty if it has only one part.
-func Split(message string) Diagnosis {
-	if i := strings.LastIndex(message, "; "); i >= 0 {
-		return Diagnosis{message[:i], message[i+2:]}
-	}
-	return Diagnosis{Cause: message}
+// SetDiagnosis replaces the diagnosis.
+func (r *Result) SetDiagnosis(d model.Finding) {
+	r.Code, r.Object, r.Cause, r.Cure = d.Code, d.Cause, d.Text, d.Fix
 }
 
 // Blame names the root cause behind the verdict that was just set, if its reason is only a symptom. The first
-// diagnosis stays. An empty part is left to Settle.
-func (r *Result) Blame(d Diagnosis) {
+// diagnosis stays. Without a code, d keeps that of the verdict; an empty text or fix is left to Settle.
+func (r *Result) Blame(d model.Finding) {
 	if r.Cause == "" && r.Cure == "" {
-		r.Cause, r.Cure = d.Cause, d.Cure
+		d.Code, d.Cause = cmp.Or(d.Code, r.Code), cmp.Or(d.Cause, r.Object)
+		r.SetDiagnosis(d)
 	}
 }
 
-// Suspect records a sign that a delivered connection fails all the same, with the most likely advice first. The first
-// doubt stays.
-func (r *Result) Suspect(doubt string, advice ...string) {
-	if r.Advice = append(r.Advice, advice...); r.Doubt != "" || doubt == "" {
+// Suspect records a sign that a delivered connection fails all the same. Its fix becomes advice, followed by more. The
+// first doubt stays.
+func (r *Result) Suspect(d model.Finding, more ...string) {
+	if d.Fix != "" {
+		r.Advice = append(r.Advice, d.Fix)
+	}
+	r.Advice = append(r.Advice, more...)
+	d.Fix = cmp.Or(d.Fix, cmp.Or(more...))
+	r.SuspectOnly(d)
+}
+
+// SuspectOnly is Suspect for a doubt whose fix is too plain to be listed as advice.
+func (r *Result) SuspectOnly(d model.Finding) {
+	if r.Doubt != "" || d.Text == "" {
 		return
 	}
-	if r.Doubt = doubt; !r.Fails() {
-		r.Cause, r.Cure = doubt, cmp.Or(advice...)
-	}
-}
-
-// SuspectOnly is Suspect for a doubt whose cure is too plain to be listed as advice.
-func (r *Result) SuspectOnly(doubt, cure string) {
-	if r.Suspect(doubt); r.Doubt == doubt && doubt != "" && !r.Fails() {
-		r.Cure = cure
+	if r.Doubt = d.Text; !r.Fails() {
+		r.SetDiagnosis(d)
 	}
 }
 
 // Fails reports whether the verdict is known, and is a failure.
 func (r *Result) Fails() bool { return r.Verdict != "" && r.Verdict != Delivered }
 
-// Diagnosis returns the cause and the cure.
-func (r *Result) Diagnosis() Diagnosis { return Diagnosis{r.Cause, r.Cure} }
+// Unsure records something unknown that could change the verdict. Its fix says how to find out. The first one stays.
+func (r *Result) Unsure(gap model.Finding) { r.Gap = cmp.Or(r.Gap, gap) }
 
-// Settle completes Cause and Cure. A failure that has blamed nothing else has its cause in the reason, and its cure in
-// the first advice that was given with it.
+// CloseGap is for a verdict that a real connection has shown. The gap of a delivered connection stays its doubt,
+// because it may be the cause of a failure that the probe has found.
+func (r *Result) CloseGap() {
+	if r.Cure == r.Gap.Fix {
+		r.Cure = ""
+	}
+	if r.Fails() && r.Doubt == r.Gap.Text {
+		r.Doubt = ""
+	}
+	r.Gap = model.Finding{}
+}
+
+// Settle completes the diagnosis and Certain. A failure that has blamed nothing else has its cause in the reason, and
+// its cure in the first advice that was given with it.
 func (r *Result) Settle() {
+	r.SuspectOnly(r.Gap)
+	r.Doubt = cmp.Or(r.Gap.Text, r.Doubt)
+	r.Certain = r.Doubt == ""
 	switch {
 	case r.Fails():
 		own := r.Advice[min(r.earlierAdvice, len(r.Advice)):]
@@ -58,6 +77,11 @@ func (r *Result) Settle() {
 	case r.Doubt != "":
 		r.Cause, r.Cure = cmp.Or(r.Cause, r.Doubt), cmp.Or(r.Cure, cmp.Or(r.Advice...))
 	default:
-		r.Cause, r.Cure = "", ""
+		r.SetDiagnosis(model.Finding{})
 	}
+}
+
+// ServiceRef returns a Service as the Cause of a finding.
+func ServiceRef(n model.ServiceName) model.ObjectRef {
+	return model.ObjectRef{Kind: "Service", ObjectName: n}
 }

@@ -9,6 +9,7 @@
 // The packages below do the work. Each of them imports only those after it:
 //
 //	printer   prints results and reports
+//	calls     follows the connections that workloads are configured to make
 //	trace     follows one connection; trace/explain.go lists the stages
 //	check     looks at all Services, Ingresses, Gateways and routes at once
 //	policy    applies NetworkPolicies

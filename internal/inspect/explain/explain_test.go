@@ -251,7 +251,7 @@ func command(t *testing.T, w explain.World, args []string) string {
 		var b strings.Builder
 		r := check.Run(w, strings.TrimPrefix(strings.Join(args[1:], " "), "-n "))
 		_ = printer.Report(&b, r, layout.Layout{}) // a Builder takes everything
-		return fmt.Sprintf("%sexit %d\n", &b, r.ExitCode())
+		return fmt.Sprintf("%sexit %d\n", &b, r.ExitCode(false))
 	}
 	q := explain.Query{To: args[0]}
 	for i := 1; i+1 < len(args); i += 2 {

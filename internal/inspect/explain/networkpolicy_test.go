@@ -183,7 +183,8 @@ var policyCases = []policyCase{
 	{name: "any pod, all are allowed", policies: policy("default", "ingress: [{from: [{podSelector: {}}]}]"), to: "web:80",
 		want: explain.Delivered, says: []string{"allowed by", "!may"}},
 	{name: "any pod, some are allowed", policies: policy("default", fromCart), to: "web:80", want: explain.Delivered,
-		says: []string{"but NetworkPolicy default/p may block some clients", "only from pods with app=cart in any namespace",
+		says: []string{"unknown: NetworkPolicy default/p may block some clients",
+			"only from pods with app=cart in any namespace",
 			"name one with --from pod/default/NAME", "!YAML"}},
 
 	{name: "the Ingress proxy is kept out", policies: policy("default", fromCart), to: "http://web.test/", from: outsider,
@@ -238,7 +239,7 @@ var policyCases = []policyCase{
 	{name: "a sidecar", to: "svc/default/web", from: "pod/shop/meshed", want: explain.Delivered,
 		says: []string{"service mesh Linkerd"}},
 	{name: "other policy APIs", to: "svc/web", want: explain.Delivered, says: []string{"CiliumNetworkPolicy.cilium.io"},
-		change: func(w *explain.World) { w.OtherPolicies = []string{"CiliumNetworkPolicy.cilium.io"} }},
+		change: func(w *explain.World) { w.Vendors.UnreadPolicies = []string{"CiliumNetworkPolicy.cilium.io"} }},
 	{name: "manifests have no addresses", policies: fromBlock("10.0.0.0/16"), to: "svc/default/web", from: cart,
 		change: planned, want: explain.Delivered, says: []string{"may be denied"}},
 	{name: "manifests assume the usual DNS", policies: egress(anyPort), to: "web.default:80", from: cart, change: planned,
@@ -348,8 +349,6 @@ func TestPoliciesInManifests(t *testing.T) {
 	const manifests = `{apiVersion: v1, kind: Pod, metadata: {name: cart, labels: {app: cart}},
  spec: {containers: [{name: cart, image: cart}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: c}}
----
 {apiVersion: monitoring.coreos.com/v1, kind: PodMonitor, metadata: {name: m}}
 `
 	for _, tt := range []struct {
@@ -372,10 +371,6 @@ func TestPoliciesInManifests(t *testing.T) {
 		if err != nil || r.Verdict != tt.want ||
 			slices.ContainsFunc(r.NetworkPolicies.Decisions, unknown) != (tt.want == explain.Delivered) {
 			t.Errorf("%s: %s, %+v, %v", tt.name, r.Verdict, r.NetworkPolicies, err)
-		}
-		const others = "other policy APIs, which can allow or block the connection: CiliumNetworkPolicy.cilium.io"
-		if !slices.Contains(r.NotChecked.Texts(), others) {
-			t.Errorf("%s: not checked: %q", tt.name, r.NotChecked)
 		}
 	}
 }

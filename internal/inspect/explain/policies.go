@@ -46,6 +46,7 @@ type PolicyDecision struct {
 	Protocol  string   `json:"protocol"`
 	Verdict   string   `json:"verdict"`          // allowed, denied or unknown
 	Policies  []string `json:"policies"`         // the one that allows the connection, or else those that isolate the pod
+	Named     string   `json:"-"`                // these, with their kind
 	Rules     []string `json:"rules,omitempty"`  // of these policies, in words
 	Doubts    []string `json:"doubts,omitempty"` // cases in which an engine decides otherwise
 	// Packets is how many such packets the kernel has denied lately; only in `minato up`.

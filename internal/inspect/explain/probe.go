@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
+
+	"minato/internal/model"
 )
 
 // Probe is the record of real connections from the client. Package attempt makes them, and corrects the Result.
@@ -54,9 +56,9 @@ type Asked struct {
 	Own       bool     // the cluster is one of `minato up`, which has no kube-proxy and no cloud around it
 	H2C       bool     // the port that the client connects to is declared for gRPC or HTTP/2 without TLS
 	// SignInLoop is set if the proxy sends clients to a page for signing in that it protects in the same way.
-	SignInLoop Diagnosis
+	SignInLoop model.Finding
 	// Forbidden is set if the source ranges of the rule may be the cause of error 403.
-	Forbidden Diagnosis
+	Forbidden model.Finding
 	// ForcesTLS returns the Ingress that redirects the URL to HTTPS if it arrives as plain HTTP, or "". It may be nil.
 	ForcesTLS func() string
 	// Inside reports whether the address, if there is one, and all backends are known to belong to the cluster.

@@ -5,6 +5,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"minato/internal/model"
 )
 
 // Fault is the kind of a failure above TCP.
@@ -18,12 +20,18 @@ const (
 	FaultHTTPProxy   Fault = "httpProxy"   // the proxy in the client's environment does not pass the request on
 )
 
+// Code returns the code of a failure whose diagnosis has none. Without a fault, only a probe has seen the failure.
+func (f Fault) Code() model.Code {
+	return map[Fault]model.Code{FaultProtocol: model.BackendProtocol, FaultCertificate: model.CertificateInvalid,
+		FaultRedirect: model.RedirectLoop, FaultHTTPProxy: model.HTTPProxyUsed, "": model.ProbeFailed}[f]
+}
+
 // Fail refuses a request whose connection arrives. Its cure becomes the first advice.
-func (r *Result) Fail(f Fault, reason string, d Diagnosis) {
-	r.Refuse("%s", reason)
+func (r *Result) Fail(f Fault, reason string, d model.Finding) {
+	r.Refuse(f.Code(), "%s", reason)
 	r.Fault, r.Doubt = f, ""
-	if r.Blame(d); d.Cure != "" {
-		r.Advice = append([]string{d.Cure}, r.Advice...)
+	if r.Blame(d); d.Fix != "" {
+		r.Advice = append([]string{d.Fix}, r.Advice...)
 	}
 }
 
@@ -66,7 +74,7 @@ type Hop struct {
 }
 
 // Mismatch words that a place expects something else than the hop sends. sign says how that is known; it may be empty.
-func (h Hop) Mismatch(place string, expects Wire, certain bool, sign string) Diagnosis {
+func (h Hop) Mismatch(place string, expects Wire, certain bool, sign string) model.Finding {
 	sender := [...]string{"the client", "the client", "the Ingress proxy", "the Gateway"}[h.By]
 	verb := "expects"
 	if !certain {
@@ -76,7 +84,7 @@ func (h Hop) Mismatch(place string, expects Wire, certain bool, sign string) Dia
 	if sign != "" {
 		cause += " (" + sign + ")"
 	}
-	return Diagnosis{cause, h.SwitchTo(expects)}
+	return model.BackendProtocol.With(cause, h.SwitchTo(expects))
 }
 
 // SwitchTo says how to make the sender use another protocol.
@@ -110,19 +118,22 @@ func (h Hop) SwitchTo(w Wire) string {
 }
 
 // ProtocolReason is the reason of a FaultProtocol.
-func ProtocolReason(d Diagnosis) string { return "the protocols differ: " + d.Cause }
+func ProtocolReason(d model.Finding) string { return "the protocols differ: " + d.Text }
 
 // ForbiddenReason is the reason for a request that source ranges keep out.
-func ForbiddenReason(d Diagnosis) string { return "the Ingress proxy answers: error 403: " + d.Cause }
+func ForbiddenReason(d model.Finding) string {
+	return "the Ingress proxy answers: error 403: " + d.Text
+}
 
 // CertificateReason is the reason of a FaultCertificate.
-func CertificateReason(host string, d Diagnosis) string {
-	return fmt.Sprintf("clients reject the certificate for %s: %s", host, d.Cause)
+func CertificateReason(host string, d model.Finding) string {
+	return fmt.Sprintf("clients reject the certificate for %s: %s", host, d.Text)
 }
 
 // Expired words that a certificate is too old.
-func Expired(which string, at time.Time) Diagnosis {
-	return Diagnosis{fmt.Sprintf("%s expired on %s", which, at.UTC().Format(time.DateOnly)), "renew the certificate"}
+func Expired(which string, at time.Time) model.Finding {
+	return model.CertificateExpired.Findingf("%s expired on %s", which, at.UTC().Format(time.DateOnly)).
+		Fixf("renew the certificate")
 }
 
 // maxRedirects is the number of redirects that browsers follow.
@@ -171,16 +182,17 @@ func LoopReason(chain []string) string {
 
 // FailAfterRedirect gives a request the failure of the one to which it is redirected.
 func (r *Result) FailAfterRedirect(to *url.URL, next Result) {
-	r.End(next.Verdict, "after the redirect to %s: %s", Short(to.String()), next.Reason)
-	r.Fault, r.Doubt, r.Cause, r.Cure, r.Advice = FaultRedirect, next.Doubt, next.Cause, next.Cure, next.Advice
+	r.End(next.Verdict, next.Code, "after the redirect to %s: %s", Short(to.String()), next.Reason)
+	r.Fault, r.Doubt, r.Gap, r.Advice = FaultRedirect, next.Doubt, next.Gap, next.Advice
+	r.SetDiagnosis(next.Diagnosis())
 	if next.NetworkPolicies != nil {
 		r.NetworkPolicies = next.NetworkPolicies
 	}
 }
 
 // DetourDiagnosis words that the environment of a client sends a request for the cluster to a proxy.
-func (a Asked) DetourDiagnosis() Diagnosis {
+func (a Asked) DetourDiagnosis() model.Finding {
 	variable, host := map[bool]string{false: "http_proxy", true: "https_proxy"}[UsesTLS(a.URL)], a.URL.Hostname()
-	return Diagnosis{fmt.Sprintf("%s of the client sends the request to %s, because no_proxy does not cover %s", variable,
-		a.HTTPProxy.Host, host), fmt.Sprintf("add %s to no_proxy of the client, or use a name that no_proxy covers", host)}
+	return model.HTTPProxyUsed.Findingf("%s of the client sends the request to %s, because no_proxy does not cover %s",
+		variable, a.HTTPProxy.Host, host).Fixf("add %s to no_proxy of the client, or use a name that no_proxy covers", host)
 }

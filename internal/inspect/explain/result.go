@@ -33,6 +33,17 @@ func (v Verdict) ExitCode() int {
 	return 0
 }
 
+// ExitUncertain is the exit code for a doubtful finding, and with --strict for an answer that is not certain.
+const ExitUncertain = 6
+
+// ExitCode returns the exit code of `minato explain`.
+func (r Result) ExitCode(strict bool) int {
+	if strict && !r.Certain {
+		return ExitUncertain
+	}
+	return r.Verdict.ExitCode()
+}
+
 // Result is a complete explanation.
 type Result struct {
 	To       string         `json:"to"`
@@ -60,8 +71,11 @@ type Result struct {
 	Probe    *Probe         `json:"probe,omitempty"` // with --probe
 	// NetworkPolicies is nil if none selects an end of the connection.
 	NetworkPolicies *PolicyReport `json:"networkPolicies,omitempty"`
-	// Doubt is a sign that a delivered connection fails all the same, or does so for some backends.
+	// Doubt says why the real connection may differ from the verdict, or does so for some backends.
 	Doubt string `json:"doubt,omitempty"`
+	// Gap is the Doubt if that is about something unknown, such as an object that was not read. It may be zero.
+	Gap     model.Finding `json:"-"`
+	Certain bool          `json:"certain"` // there is no Doubt
 	// NotChecked lists what could still make the real connection differ from the verdict.
 	NotChecked model.Findings `json:"notChecked,omitempty"`
 	Verdict    Verdict        `json:"verdict"`
@@ -70,6 +84,9 @@ type Result struct {
 	Fault Fault `json:"fault,omitempty"`
 	// Redirects are the URLs to which the client is sent, in their order.
 	Redirects []string `json:"redirects,omitempty"`
+	// Code is the kind of the Cause, and Object is the object that it is about, if a caller needs that.
+	Code   model.Code      `json:"code,omitempty"`
+	Object model.ObjectRef `json:"-"`
 	// Cause is the root cause of a failure or of the Doubt, in one short sentence. It equals Reason or Doubt if that
 	// already names the root cause.
 	Cause string `json:"cause,omitempty"`
@@ -90,8 +107,10 @@ type Lookup struct {
 	CNAME    string       `json:"cname,omitempty"`
 	By       string       `json:"by,omitempty"` // the hosts file or a directive of the Corefile, if one has answered
 	Addrs    []netip.Addr `json:"addresses,omitempty"`
-	Outage   bool         `json:"-"` // the cluster's DNS has no ready backend
-	Chosen   netip.Addr   `json:"chosen,omitzero"`
+	// Outside is the name that is left to servers which were not asked. It is empty if the answer is known.
+	Outside string     `json:"-"`
+	Outage  bool       `json:"-"` // the cluster's DNS has no ready backend
+	Chosen  netip.Addr `json:"chosen,omitzero"`
 }
 
 // Step is one queried name with its answer.
@@ -156,6 +175,10 @@ type Request struct {
 
 	Rewritten string            `json:"-"` // the path that the backends get, if the rule changes it
 	Ingress   model.IngressName `json:"-"` // of Route, for the dashboard
+	Traefik   bool              `json:"-"`
+	// Source and Field are the place of Route, if it is one of Traefik.
+	Source model.ObjectRef `json:"-"`
+	Field  string          `json:"-"`
 }
 
 // Proxy names the program that passes a request on, for a sentence.
@@ -163,18 +186,28 @@ func (r Result) Proxy() string {
 	if r.Gateway != nil {
 		return "the Gateway"
 	}
+	if r.HTTP != nil && r.HTTP.Traefik {
+		return "Traefik"
+	}
 	return "the Ingress proxy"
 }
 
-// Headline returns the verdict with its reason, as one sentence.
+// Headline returns the verdict with its reason, as one sentence. Its first word tells whether the verdict is certain.
 func (r Result) Headline() string {
-	if doubt := r.Doubt; doubt != "" {
-		r.Doubt = ""
-		return r.Headline() + "; but " + doubt
+	switch {
+	case r.Gap.Text != "":
+		return "unknown: " + r.Gap.Text
+	case r.Doubt != "":
+		return "probably " + r.Calculation() + "; but " + r.Doubt
 	}
+	return r.Calculation()
+}
+
+// Calculation is Headline without doubts.
+func (r Result) Calculation() string {
 	if r.DependsOnEntry() && !r.BGP.OnLAN && r.Probe == nil {
 		r.BGP = nil
-		return r.Headline() + ", if the router chooses " + r.Node
+		return r.Calculation() + ", if the router chooses " + r.Node
 	}
 	switch {
 	case r.Reason != "":
@@ -203,9 +236,10 @@ func (r Result) Arrival() string {
 }
 
 // End sets the verdict and its reason. A failure takes the place of an earlier diagnosis.
-func (r *Result) End(v Verdict, reason string, args ...any) {
+func (r *Result) End(v Verdict, code model.Code, reason string, args ...any) {
 	if v != Delivered || r.Fails() {
-		r.Fault, r.Cause, r.Cure, r.earlierAdvice = "", "", "", len(r.Advice)
+		r.Fault, r.earlierAdvice = "", len(r.Advice)
+		r.SetDiagnosis(model.Finding{Code: code})
 	}
 	r.Verdict, r.Reason = v, fmt.Sprintf(reason, args...)
 }
@@ -220,9 +254,11 @@ func (r *Result) Uncheckedf(format string, v ...any) {
 	r.NotChecked.Add(model.Unchecked.Findingf(format, v...))
 }
 
-// Advise adds a change that would help.
+// Advise adds a change that would help, unless the text is empty.
 func (r *Result) Advise(format string, v ...any) {
-	r.Advice = append(r.Advice, fmt.Sprintf(format, v...))
+	if text := fmt.Sprintf(format, v...); text != "" {
+		r.Advice = append(r.Advice, text)
+	}
 }
 
 // Even gives all backends the same probability.
@@ -239,10 +275,11 @@ func (r *Result) Unanswered() {
 		return
 	}
 	first := r.Backends[0]
-	r.End(first.Verdict, "%s, the endpoint of Service %s, does not answer: %s", first.Addr, r.Service, first.Beyond)
+	r.End(first.Verdict, model.EndpointUnreachable, "%s, the endpoint of Service %s, does not answer: %s", first.Addr,
+		r.Service, first.Beyond)
 	if len(r.Backends) > 1 {
-		r.End(first.Verdict, "none of the %d endpoints of Service %s answers; %s: %s", len(r.Backends), r.Service,
-			first.Addr, first.Beyond)
+		r.End(first.Verdict, model.EndpointUnreachable, "none of the %d endpoints of Service %s answers; %s: %s",
+			len(r.Backends), r.Service, first.Addr, first.Beyond)
 	}
 	if first.Addr.Addr() != r.From.Addr || r.From.Kind != FromPod { // a pod that gets itself has its own advice
 		r.Advise("use addresses of pods or machines in EndpointSlice %s", first.Slice)
@@ -250,10 +287,10 @@ func (r *Result) Unanswered() {
 }
 
 // Deliver, Refuse, Drop and NoName are End for each verdict.
-func (r *Result) Deliver(reason string, v ...any) { r.End(Delivered, reason, v...) }
-func (r *Result) Refuse(reason string, v ...any)  { r.End(Refused, reason, v...) }
-func (r *Result) Drop(reason string, v ...any)    { r.End(Dropped, reason, v...) }
-func (r *Result) NoName(reason string, v ...any)  { r.End(NoSuchName, reason, v...) }
+func (r *Result) Deliver(reason string, v ...any)              { r.End(Delivered, "", reason, v...) }
+func (r *Result) Refuse(c model.Code, reason string, v ...any) { r.End(Refused, c, reason, v...) }
+func (r *Result) Drop(c model.Code, reason string, v ...any)   { r.End(Dropped, c, reason, v...) }
+func (r *Result) NoName(c model.Code, reason string, v ...any) { r.End(NoSuchName, c, reason, v...) }
 
 // Two values of Choice.SourceWhy.
 const (

@@ -46,7 +46,7 @@ type Outside interface {
 	HTTPProxy(to *url.URL) bool
 }
 
-// Workloads knows why pods and addresses are missing.
+// Workloads knows why pods and addresses are missing, and what pods are configured to call.
 type Workloads interface {
 	// Warnings returns what controllers have reported about an object by Events.
 	Warnings(kind string, name model.ObjectName) []string
@@ -56,6 +56,8 @@ type Workloads interface {
 	Symptoms(*model.Pod) []string
 	// Podless returns a stand-in for the pods of each workload of a namespace that has none.
 	Podless(namespace string) []model.Pod
+	// Callers returns the workloads of a namespace whose settings have addresses; "" stands for all.
+	Callers(namespace string) []model.Caller
 }
 
 // Unseen is a Nodes, an Outside and a Workloads that sees nothing. A source that sees only some facts embeds it.
@@ -76,6 +78,7 @@ func (Unseen) HTTPProxy(*url.URL) bool                                      { re
 func (Unseen) Warnings(string, model.ObjectName) []string                   { return nil }
 func (Unseen) Failures(model.ObjectRef) []model.Failure                     { return nil }
 func (Unseen) Symptoms(*model.Pod) []string                                 { return nil }
+func (Unseen) Callers(string) []model.Caller                                { return nil }
 func (Unseen) Podless(string) []model.Pod                                   { return nil }
 
 // Frontend is the key by which a node's dataplane looks up a connection.

@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -75,8 +76,9 @@ type World struct {
 	Engine *netpol.Engine
 	// Denials returns what the Engine has denied lately. It may be nil.
 	Denials func() (all []netpol.Denial, missed []string)
-	// OtherPolicies are the kinds of other policy APIs that the cluster uses, as Kind.group.
-	OtherPolicies []string
+	Vendors model.Vendors
+	// Instance says that the cluster is one of `minato up`, where no other controller enforces policies.
+	Instance bool
 	// FlannelVXLAN has the nodes that are known to reach the pods of other nodes through this tunnel.
 	FlannelVXLAN map[string]bool
 	// CalicoTunnels has the addresses of each node's tunnels, the likeliest first. Within a subnet, they may be unused.
@@ -85,7 +87,7 @@ type World struct {
 
 // SetEngine describes `minato up`. The engine is nil for a release that enforces nothing, and without policies.
 func (w *World) SetEngine(e *netpol.Engine) {
-	w.Engine, w.Enforced = e, e != nil && e.Mode == netpol.Enforce
+	w.Instance, w.Engine, w.Enforced = true, e, e != nil && e.Mode == netpol.Enforce
 }
 
 // MasqueradesAll reports whether the proxy of the nodes also masquerades the connections of pods to ClusterIPs.
@@ -120,4 +122,12 @@ type Pods interface {
 	Webhooks(model.ServiceName) []model.Webhook
 	// NamespaceLabels returns the labels of a namespace. known is false if they cannot be read.
 	NamespaceLabels(namespace string) (labels map[string]string, known bool)
+}
+
+// Kubectl returns advice on how to look at the cluster. It is empty for manifests, which have none.
+func (w *World) Kubectl(format string, v ...any) string {
+	if w.Planned {
+		return ""
+	}
+	return fmt.Sprintf(format, v...)
 }

@@ -11,9 +11,11 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/calls"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
+	"minato/internal/source"
 	"minato/internal/source/inventory"
 )
 
@@ -30,8 +32,12 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	r.Notes = append(r.Notes, c.differences(r)...)
 	c.agents.Annotate(&r)
 	code := model.Unchecked
-	if c.inventory.Pods.Refused("networkpolicies") {
-		code = model.UncheckedPolicy
+	if namespace := c.unreadPolicies(r); namespace != "" {
+		if code = model.UncheckedPolicy; r.Verdict == explain.Delivered && c.World.Enforced {
+			r.Unsure(code.Findingf("this account may not list the NetworkPolicies of namespace %s, which can block the "+
+				"connection", namespace).Fixf("use an account that may, or try --probe"))
+			r.Settle()
+		}
 	}
 	r.NotChecked.Add(code.Each(c.unread(func(resource string) bool { return matters(resource, r) })...)...)
 	if matters("httproutes", r) {
@@ -40,12 +46,34 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	return r, nil
 }
 
-// Check lists the broken Services, Ingresses, Gateways and routes of a namespace; "" stands for all.
+// unreadPolicies returns a namespace at an end of a connection whose NetworkPolicies are unknown, or "".
+func (c *Cluster) unreadPolicies(r explain.Result) string {
+	ends := []string{r.From.Namespace}
+	for _, b := range slices.Concat(r.Backends, cmp.Or(r.HTTP, new(explain.Request)).Backends) {
+		ends = append(ends, explain.ObjectName(b.Pod).Namespace)
+	}
+	for _, namespace := range ends {
+		if namespace != "" && c.inventory.Pods.Refused(source.NetworkPolicyKind, namespace) {
+			return namespace
+		}
+	}
+	return ""
+}
+
+// Check lists the broken Services, Ingresses, Gateways, routes and calls of a namespace; "" stands for all.
 func (c *Cluster) Check(namespace string) check.Report {
 	if namespace == "" {
 		c.inventory.Pods.Load()
 	}
 	r := check.Run(c.World, namespace)
+	calls.Add(c.World, namespace, nil, &r)
+	r.DropRepeatedCalls()
+	c.addUnread(&r, namespace)
+	return r
+}
+
+// addUnread says what the check of a namespace could not read.
+func (c *Cluster) addUnread(r *check.Report, namespace string) {
 	r.NotChecked = append(r.NotChecked, c.unread(func(resource string) bool {
 		return inventory.IsGatewayResource(resource) && (namespace == "" || resource == "httproutes" && r.Routes == 0) ||
 			namespace == "" && slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource)
@@ -54,7 +82,6 @@ func (c *Cluster) Check(namespace string) check.Report {
 	if err := c.inventory.Pods.Err(); err != nil {
 		r.Errors = append(r.Errors, err.Error())
 	}
-	return r
 }
 
 // unread names the missing rights that have reduced an answer.
@@ -103,6 +130,8 @@ func (c *Cluster) differences(r explain.Result) (notes []string) {
 	switch {
 	case !c.Own && r.Addr.Addr().IsLoopback() && r.Kind == model.NodePort.String():
 		notes = append(notes, "kube-proxy serves NodePorts at 127.0.0.1 only in iptables mode, and at ::1 never")
+	case r.HTTP != nil && r.HTTP.Traefik:
+		notes = append(notes, "Traefik answers; minato has assumed the entry points and the defaults of its Helm chart")
 	case r.Gateway != nil:
 		if r.HTTP != nil && r.Gateway.Controller != model.GatewayController {
 			notes = append(notes, "the Gateway's own controller answers; minato has applied the rules of the Gateway API")

@@ -46,8 +46,9 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 			(!asked[d.Addrs[0]] || len(s.Service(d.Service).LoadBalancer.Addrs) > 0) {
 			set.SetBalancerAddrs(d.Service, d.Addrs)
 		}
-		if d.Problem != "" && s.LoadBalancing.Problem == "" { // an invalid pool gets one warning, not one for each Service
-			set.Warn("Service", d.Service, "with only the pools in the files: "+d.Problem)
+		// An invalid pool gets one warning, not one for each Service.
+		if d.Problem.Text != "" && s.LoadBalancing.Problem == "" {
+			set.Warn("Service", d.Service, "with only the pools in the files: "+d.Problem.String())
 		}
 	}
 	for _, n := range s.LoadBalancing.Notes {

@@ -8,23 +8,34 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
+	"minato/internal/model"
 	"minato/internal/source/manifest"
 )
 
-// CheckFiles lists what is broken in manifests. It checks each root apart, and reports a mistake in a base once.
+// CheckFiles lists what is broken in manifests. It checks each root apart, and reports a mistake in a base once. Calls
+// often lead into another root, so it follows them in all roots that fit together.
 func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
-	sets, err := manifest.Apart(in)
+	sets, joined, err := manifest.Both(in)
 	if err != nil {
 		return check.Report{}, err
 	}
 	all := check.Report{Findings: []check.Finding{}}
-	for _, set := range sets {
+	for _, set := range slices.Concat(sets, slices.DeleteFunc(slices.Clone(joined),
+		func(s *manifest.Set) bool { return slices.Contains(sets, s) })) {
 		f, err := filesOf(ctx, set, in.Namespace)
 		if err != nil {
 			return all, err
 		}
-		all.Include(f.check(), set.Root)
+		if slices.Contains(sets, set) {
+			if all.Include(f.check(), set.Root); set.Root != "" {
+				all.Roots = append(all.Roots, set.Root)
+			}
+		}
+		if slices.Contains(joined, set) {
+			all.Include(f.calls(), set.Root)
+		}
 	}
+	all.DropRepeatedCalls()
 	if all.Services+all.Ingresses+all.Gateways+all.Routes == 0 && len(all.Errors)+len(all.Findings) == 0 &&
 		slices.ContainsFunc(sets, (*manifest.Set).LeavesOut) {
 		all.Errors = append(all.Errors, "nothing was checked: the files have no Service, Ingress or route, except in the "+
@@ -51,7 +62,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 		if i == 0 {
 			r, err = one, failed
 		}
-		if failed == nil && (one.Service != "" || one.HTTP != nil || one.Gateway != nil) {
+		if failed == nil && concerns(one) {
 			answers, roots = append(answers, one), append(roots, set.Root)
 		}
 	}
@@ -62,7 +73,14 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 		return r, unread, fmt.Errorf("the verdict is %q for %s, but %q for %s; choose one with -k or -f",
 			answers[0].Verdict, roots[0], answers[i].Verdict, roots[i])
 	}
-	r = answers[0]
-	r.Notes = append(r.Notes, "the files have alternatives; this answer is for "+cmp.Or(roots[0], in.Name()))
+	i := max(0, slices.IndexFunc(answers, func(a explain.Result) bool { return !a.Certain }))
+	r = answers[i]
+	r.Notes = append(r.Notes, "the files have alternatives; this answer is for "+cmp.Or(roots[i], in.Name()))
 	return r, unread, nil
+}
+
+// concerns reports whether the objects that have given an answer include its client or its destination.
+func concerns(r explain.Result) bool {
+	return r.Code.Row().ChangedBy&model.MoreRoutes == 0 && (r.From.Pod != nil || r.Service != "" || r.HTTP != nil ||
+		r.Gateway != nil || r.NetworkPolicies != nil || len(r.Backends) > 0)
 }

@@ -68,7 +68,8 @@ func TestAnswersForManifests(t *testing.T) {
 		q               explain.Query
 		want, not       string
 	}{
-		{"an ExternalName with an address", nas + route("other"), explain.Query{}, "1 broken", "may connect"},
+		{"an ExternalName with an address", nas + pod + web("ports: [{port: 81}]") + route("web, port: 81"),
+			explain.Query{}, "1 broken", "may connect"},
 		{"the same behind an IngressRoute", nas + route("nas"), explain.Query{},
 			"the controller of IngressRoute default/r may connect", "1 broken"},
 		{"the same behind an Ingress",
@@ -83,7 +84,8 @@ func TestAnswersForManifests(t *testing.T) {
 		{"a wrong port of a headless Service", pod + web("clusterIP: None, ports: [{port: 80}]"), explain.Query{},
 			"clients must use the port of the pods", "1 broken"},
 		{"the pods of an operator", web("ports: [{port: 80}]") + document("example.org/v1", "Site", "web", ""),
-			explain.Query{To: "web:80"}, "; but its backends may exist outside the files", "matches no pod"},
+			explain.Query{To: "web:80"}, "unknown: the backends of Service default/web may exist outside the files",
+			"matches no pod"},
 		{"a client in another namespace", pod + document("batch/v1", "Job", "j, namespace: shop", job),
 			explain.Query{To: "web:80", From: "job/j"}, "Job j is in namespace shop, not in default; add -n shop", "no pod"},
 		{"a policy for the pods of all Jobs", cron + document(net, "NetworkPolicy", "p",

@@ -1,13 +1,18 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 
 	"minato/internal/inspect/explain/check"
+	"minato/internal/model"
 	"minato/internal/source/kube"
 )
 
 // IgnoreAnnotated sets aside the findings of a namespace that the objects of the cluster accept.
 func (c *Cluster) IgnoreAnnotated(ctx context.Context, r *check.Report, namespace string) {
-	r.IgnoreAnnotated(kube.Annotation(ctx, c.inventory.Pods.Client, namespace, check.IgnoreAnnotation))
+	annotation := kube.Annotation(ctx, c.inventory.Pods.Client, namespace, check.IgnoreAnnotation)
+	r.IgnoreAnnotated(func(o model.ObjectRef) string {
+		return cmp.Or(annotation(o), c.vendors.Annotation(o, check.IgnoreAnnotation))
+	})
 }

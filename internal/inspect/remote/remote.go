@@ -26,6 +26,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/inventory"
 	"minato/internal/source/kube"
+	"minato/internal/source/vendors"
 )
 
 // Target is a cluster, as kubectl's flags select it. An empty field has the value that kubectl uses without the flag.
@@ -40,6 +41,7 @@ type Cluster struct {
 
 	inventory *inventory.Inventory
 	agents    installed.Agents
+	vendors   vendors.Input
 }
 
 // Open reads a cluster. An account that may not read all namespaces gets that of the target, and the others.
@@ -90,8 +92,13 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 	} else if w.Proxy == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
 	}
-	c.World.OtherPolicies = kube.OtherPolicies(ctx, client)
+	c.setVendors(vendors.List(ctx, client, namespaces))
 	return c, nil
+}
+
+func (c *Cluster) setVendors(in vendors.Input) {
+	c.vendors = in
+	c.World.Vendors = vendors.Convert(in, vendors.Services{Snapshot: c.World.Snapshot, Labels: c.inventory.ServiceLabels})
 }
 
 // isInstance recognizes `minato up`, whose nodes answer for the DNS Service themselves.

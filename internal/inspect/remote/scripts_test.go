@@ -13,6 +13,7 @@ import (
 	"text/template"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -29,6 +30,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/gateway"
 	"minato/internal/source/kube"
+	"minato/internal/source/vendors"
 	"minato/internal/text/layout"
 	"minato/internal/text/scripttest"
 )
@@ -79,15 +81,17 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 	var out bytes.Buffer
 	if q.To == "-A" || q.To == "--all" {
 		r := c.Check(map[string]string{"--all": q.Namespace}[q.To])
+		c.IgnoreAnnotated(t.Context(), &r, r.Namespace)
 		_ = printer.Report(&out, r, layout.Layout{}) // a buffer takes everything
-		return fmt.Sprintf("%sexit %d\n", &out, r.ExitCode())
+		return fmt.Sprintf("%sexit %d\n", &out, r.ExitCode(false))
 	}
 	r, err := c.Explain(q)
 	if err != nil {
 		return fmt.Sprintf("error: %v\n", err)
 	}
-	if wrong := r.Fails() || r.Doubt != ""; (r.Cause != "") != wrong || (r.Cure != "") != wrong {
-		t.Errorf("%s: the cause is %q, and the cure %q", args, r.Cause, r.Cure)
+	if wrong := r.Fails() || r.Doubt != ""; (r.Cause != "") != wrong || (r.Cure != "") != wrong ||
+		(r.Code.Row().Meaning != "") != wrong {
+		t.Errorf("%s: the cause is %q, the cure %q, and the code %q", args, r.Cause, r.Cure, r.Code)
 	}
 	_ = printer.Result(&out, r, layout.Layout{})
 	return fmt.Sprintf("%sexit %d\n", &out, r.Verdict.ExitCode())
@@ -175,6 +179,17 @@ func fakeAPI(t *testing.T, objects, rights string) kube.API {
 		served[version].APIResources = append(served[version].APIResources,
 			metav1.APIResource{Name: r.Resource, Kind: u.GetKind(), Namespaced: u.GetNamespace() != ""})
 	}
+	for _, o := range custom {
+		version := o.GetObjectKind().GroupVersionKind().GroupVersion()
+		if kinds := vendors.Kinds(version.Group); kinds != nil && served[version.String()] == nil {
+			served[version.String()] = &metav1.APIResourceList{GroupVersion: version.String()}
+			client.Resources = append(client.Resources, served[version.String()])
+			for _, kind := range kinds {
+				resource, _ := meta.UnsafeGuessKindToResource(version.WithKind(kind))
+				lists[resource] = kind + "List"
+			}
+		}
+	}
 	dynamic := dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists, custom...)
 	for _, u := range gateways {
 		if err := dynamic.Tracker().Create(gatewayResource(u), u, u.GetNamespace()); err != nil {
@@ -200,7 +215,7 @@ func authorizer(rights string) clienttesting.ReactionFunc {
 			f := strings.Fields(line)
 			allowed = allowed || (f[0] == "*" || f[0] == a.GetNamespace()) && slices.Contains(f[1:], resource)
 		}
-		if a.GetVerb() != "get" && a.GetVerb() != "list" {
+		if resource == "secrets" || a.GetVerb() != "get" && a.GetVerb() != "list" {
 			panic("explain must not " + a.GetVerb() + " " + resource)
 		}
 		return !allowed, nil, map[bool]error{false: apierrors.NewForbidden(schema.GroupResource{Resource: resource}, "", nil)}[allowed]

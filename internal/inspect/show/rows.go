@@ -199,7 +199,7 @@ func decisions(origin string, p *ipam.Plan) Addresses {
 	}
 	for _, d := range p.Decisions {
 		out.Services = append(out.Services, Address{d.Service.String(), append([]netip.Addr{}, d.Addrs...), d.Pool, d.Dropped,
-			d.Problem})
+			d.Problem.String()})
 	}
 	return out
 }

@@ -87,17 +87,17 @@ func (a *allocator) name(addr netip.Addr, s *model.Service) {
 
 // reserved says which other Service keeps a free address from being given; empty if none does. Anybody can name any
 // address, so this never counts against Services that have the address already.
-func (a *allocator) reserved(r *request, addr netip.Addr) string {
+func (a *allocator) reserved(r *request, addr netip.Addr) model.Finding {
 	for _, s := range a.named[addr] {
 		switch {
 		case s == r.svc || len(a.users[addr]) > 0:
 		case slices.Contains(s.LoadBalancerAddrs, addr):
-			return fmt.Sprintf("%q is used by Service %s; choose another address", addr, s.Name)
+			return problemf("%q is used by Service %s", addr, s.Name).Fixf(chooseAnother)
 		default:
-			return fmt.Sprintf("%q is used by an externalIP of Service %s; choose another address", addr, s.Name)
+			return problemf("%q is used by an externalIP of Service %s", addr, s.Name).Fixf(chooseAnother)
 		}
 	}
-	return ""
+	return model.Finding{}
 }
 
 // settle decides about all Services. First they keep the addresses that are still right, then they get the addresses
@@ -143,7 +143,7 @@ func (a *allocator) keep(r *request, f *family) {
 	case want.Pool != "" && want.Pool != pool.Name:
 		f.dropped = fmt.Sprintf("the Service asks for pool %q, and %s is in pool %q", want.Pool, f.had, pool.Name)
 	default:
-		if f.dropped = a.conflict(r, f.had, pool); f.dropped == "" {
+		if f.dropped = a.conflict(r, f.had, pool).String(); f.dropped == "" {
 			a.take(r, f, f.had, pool)
 		}
 	}
@@ -157,19 +157,19 @@ func (a *allocator) giveAsked(r *request, f *family) {
 	pool, want := a.l.Pool(f.asked), r.svc.LoadBalancer
 	switch {
 	case len(a.l.Pools) == 0:
-		f.problem = a.noPools()
+		f.problem = problemf("%s", a.noPools())
 	case pool == nil || pool.Replaced:
 		advice := "add it to a pool that this Service may use"
 		if ranges := a.ranges(r.svc, f.ipv6, ""); ranges != "" {
 			advice = "ask for an address in " + ranges + ", or add it to a pool"
 		}
-		f.problem = fmt.Sprintf("%q is not allowed in config; %s", f.asked, advice)
+		f.problem = problemf("%q is not allowed in config", f.asked).Fixf("%s", advice)
 	case pool.Refuses(r.svc) != "":
-		f.problem = fmt.Sprintf("%q is not for this Service: %s", f.asked, pool.Refuses(r.svc))
+		f.problem = problemf("%q is not for this Service: %s", f.asked, pool.Refuses(r.svc))
 	case want.Pool != "" && want.Pool != pool.Name:
-		f.problem = fmt.Sprintf("%q is in pool %q, and the Service asks for pool %q", f.asked, pool.Name, want.Pool)
+		f.problem = problemf("%q is in pool %q, and the Service asks for pool %q", f.asked, pool.Name, want.Pool)
 	default:
-		if f.problem = cmp.Or(a.conflict(r, f.asked, pool), a.reserved(r, f.asked)); f.problem == "" {
+		if f.problem = cmp.Or(a.conflict(r, f.asked, pool), a.reserved(r, f.asked)); f.problem.Text == "" {
 			a.take(r, f, f.asked, pool)
 		}
 	}
@@ -183,7 +183,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 	}
 	want := r.svc.LoadBalancer
 	if want.Pool != "" && a.l.PoolNamed(want.Pool) == nil {
-		f.problem = fmt.Sprintf("unknown pool %q: %s", want.Pool, a.poolNames())
+		f.problem = problemf("unknown pool %q: %s", want.Pool, a.poolNames())
 		return
 	}
 	if want.Sharing != "" && a.giveShared(r, f) {
@@ -201,8 +201,9 @@ func (a *allocator) giveAny(r *request, f *family) {
 	}
 	f.problem = a.exhausted(r.svc, f.ipv6)
 	for _, addr := range a.l.APIAddrs {
-		if pool := a.l.Pool(addr); pool != nil && eligible(pool, r.svc) && a.onRequest(addr, pool) && a.unfit(addr, pool) == "" {
-			f.problem += fmt.Sprintf(". %s leads to the Kubernetes API, so it is given only on request", addr)
+		if pool := a.l.Pool(addr); pool != nil && eligible(pool, r.svc) && a.onRequest(addr, pool) &&
+			a.unfit(addr, pool).Text == "" {
+			f.problem.Fix += fmt.Sprintf(". %s leads to the Kubernetes API, so it is given only on request", addr)
 		}
 	}
 }
@@ -217,7 +218,7 @@ func (a *allocator) giveShared(r *request, f *family) bool {
 	var best netip.Addr
 	for _, addr := range a.shared[r.svc.LoadBalancer.Sharing] {
 		pool := a.l.Pool(addr)
-		if addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool) == "" &&
+		if addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool).Text == "" &&
 			!a.onRequest(addr, pool) && (!best.IsValid() || addr.Less(best)) {
 			best = addr
 		}
@@ -229,7 +230,7 @@ func (a *allocator) giveShared(r *request, f *family) bool {
 }
 
 func (a *allocator) take(r *request, f *family, addr netip.Addr, p *model.Pool) {
-	f.got, f.pool, f.problem = addr, p.Name, ""
+	f.got, f.pool, f.problem = addr, p.Name, model.Finding{}
 	if a.users[addr] = append(a.users[addr], r); len(a.users[addr]) > 1 {
 		return
 	}
@@ -239,18 +240,21 @@ func (a *allocator) take(r *request, f *family, addr netip.Addr, p *model.Pool) 
 	}
 }
 
-// unfit says why no Service can have an address, empty when one can.
-func (a *allocator) unfit(addr netip.Addr, p *model.Pool) string {
+const chooseAnother = "choose another address"
+
+// unfit says why no Service can have an address, zero if one can.
+func (a *allocator) unfit(addr netip.Addr, p *model.Pool) model.Finding {
 	if user := a.other[addr]; user != "" {
-		return fmt.Sprintf("%q is used by %s; choose another address", addr, user)
+		return problemf("%q is used by %s", addr, user).Fixf(chooseAnother)
 	}
 	if b := addr.AsSlice(); p.AvoidBuggyIPs && addr.Is4() && (b[3] == 0 || b[3] == 255) {
-		return fmt.Sprintf("pool %[2]q does not give out %[1]q (avoid-buggy-ips)", addr, p.Name)
+		return problemf("pool %[2]q does not give out %[1]q (avoid-buggy-ips)", addr, p.Name)
 	}
 	if pods, ok := a.podRange(addr); ok {
-		return fmt.Sprintf("%q is in the pod range of node %s; remove that range from pool %q", addr, a.pods[pods], p.Name)
+		return problemf("%q is in the pod range of node %s", addr, a.pods[pods]).
+			Fixf("remove that range from pool %q", p.Name)
 	}
-	return ""
+	return model.Finding{}
 }
 
 // onRequest reports whether only a Service that names an address gets it. To name a pool with this single address
@@ -270,40 +274,39 @@ func (a *allocator) podRange(addr netip.Addr) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// conflict says why a Service cannot have an address, empty when it can.
-func (a *allocator) conflict(r *request, addr netip.Addr, p *model.Pool) string {
-	if why := a.unfit(addr, p); why != "" {
+// conflict says why a Service cannot have an address, zero if it can.
+func (a *allocator) conflict(r *request, addr netip.Addr, p *model.Pool) model.Finding {
+	if why := a.unfit(addr, p); why.Text != "" {
 		return why
 	}
 	for _, o := range a.users[addr] {
-		if why := sharing(r.svc, o.svc, addr); why != "" {
+		if why := sharing(r.svc, o.svc, addr); why.Text != "" {
 			return why
 		}
 	}
-	return ""
+	return model.Finding{}
 }
 
-// sharing says why two Services cannot share an address, empty when they can. They need the same key and different
+// sharing says why two Services cannot share an address, zero if they can. They need the same key and different
 // ports. With policy Local they also need the same pods, because all traffic for an address goes to one node (MetalLB's
 // rule).
-func sharing(s, o *model.Service, addr netip.Addr) string {
+func sharing(s, o *model.Service, addr netip.Addr) model.Finding {
 	key, theirs := s.LoadBalancer.Sharing, o.LoadBalancer.Sharing
 	if key == "" || key != theirs {
-		return fmt.Sprintf(
-			"can't change sharing key for %q, address also in use by %s; choose another address, or give both Services "+
-				"the same annotation metallb.universe.tf/allow-shared-ip", addr, o.Name)
+		return problemf("can't change sharing key for %q, address also in use by %s", addr, o.Name).
+			Fixf(chooseAnother + ", or give both Services the same annotation metallb.universe.tf/allow-shared-ip")
 	}
 	for _, p := range s.Ports {
 		if slices.ContainsFunc(o.Ports, func(q model.Port) bool { return p.Port == q.Port && p.Protocol == q.Protocol }) {
-			return fmt.Sprintf("port %s/%d is already in use on %q by %s", strings.ToUpper(p.Protocol.String()), p.Port,
+			return problemf("port %s/%d is already in use on %q by %s", strings.ToUpper(p.Protocol.String()), p.Port,
 				addr, o.Name)
 		}
 	}
 	if backends(s) != backends(o) {
-		return fmt.Sprintf("can't share %q with %s; with externalTrafficPolicy Local, both need that policy and the "+
-			"same selector", addr, o.Name)
+		return problemf("can't share %q with %s", addr, o.Name).
+			Fixf("with externalTrafficPolicy Local, both need that policy and the same selector")
 	}
-	return ""
+	return model.Finding{}
 }
 
 func backends(s *model.Service) string {

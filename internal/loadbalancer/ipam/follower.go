@@ -60,7 +60,7 @@ func (f *Follower) Next(s *model.Snapshot, given Given, edited, also Names) *Pla
 		p.Decisions = f.decide(services, given, edited)
 	}
 	for _, d := range p.Decisions {
-		if d.Changed() || d.Problem != "" {
+		if d.Changed() || d.Problem.Text != "" {
 			f.open[d.Service] = true
 		}
 	}

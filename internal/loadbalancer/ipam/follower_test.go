@@ -60,7 +60,7 @@ func TestAFollowerDecidesAsIfItStartedAnew(t *testing.T) {
 			})
 			got, want := follower.Next(s, given, edited, nil), new(ipam.Follower).Next(s, given, edited, nil)
 			maps.DeleteFunc(decided, func(n model.ServiceName, d ipam.Decision) bool {
-				return !l.Serves(s.Service(n)) || d.Changed() || d.Problem != "" // these must be repeated
+				return !l.Serves(s.Service(n)) || d.Changed() || d.Problem.Text != "" // these must be repeated
 			})
 			for _, d := range got.Decisions {
 				decided[d.Service] = d

@@ -20,12 +20,12 @@ import (
 // Decision is which addresses a Service gets.
 type Decision struct {
 	Service model.ServiceName
-	Had     []netip.Addr // in its status
-	Addrs   []netip.Addr // that its status must have, at most one of each family
-	Pool    string       // of the first of Addrs
-	Dropped string       // why it loses an address that it had
-	Problem string       // why it gets no address, or not the one it asks for, and what to change
-	Foreign bool         // another load balancer has written its status, which stays as it is; Problem says so
+	Had     []netip.Addr  // in its status
+	Addrs   []netip.Addr  // that its status must have, at most one of each family
+	Pool    string        // of the first of Addrs
+	Dropped string        // why it loses an address that it had
+	Problem model.Finding // why it gets no address, or not the one it asks for; may be zero
+	Foreign bool          // another load balancer has written its status, which stays as it is; Problem says so
 }
 
 // Changed reports whether the status must be written.
@@ -55,13 +55,13 @@ func Allocate(s *model.Snapshot, given Given) *Plan { return new(Follower).Next(
 
 // leave is the decision about a Service whose status belongs to another load balancer.
 func leave(s *model.Service) Decision {
-	d := Decision{Service: s.Name, Had: s.LoadBalancerAddrs, Addrs: s.LoadBalancerAddrs, Foreign: true,
-		Problem: "another load balancer has written its status, so minato leaves the Service alone; if that one is gone, "}
+	first := ""
 	if s.LoadBalancer.Author == model.ByCloud {
-		d.Problem += "remove its finalizer, and "
+		first = "remove its finalizer, and "
 	}
-	d.Problem += "add the address to a pool or clear status.loadBalancer"
-	return d
+	return Decision{Service: s.Name, Had: s.LoadBalancerAddrs, Addrs: s.LoadBalancerAddrs, Foreign: true,
+		Problem: problemf("another load balancer has written its status, so minato leaves the Service alone").
+			Fixf("if that one is gone, %sadd the address to a pool or clear status.loadBalancer", first)}
 }
 
 // status returns the addresses in the status of a Service, as last written or seen.
@@ -76,11 +76,14 @@ func (g Given) status(s *model.Service) []netip.Addr {
 // Services without an address wait for another load balancer or, if LoadBalancing has Advice, for a pool.
 func takeBack(l *model.LoadBalancing, services []*model.Service, given Given) (all []Decision) {
 	for _, svc := range services {
-		d := Decision{Service: svc.Name, Had: given.status(svc), Problem: l.Advice}
+		d := Decision{Service: svc.Name, Had: given.status(svc)}
+		if l.Advice != "" {
+			d.Problem = problemf("no addresses are set aside for load balancers").Fixf("%s", l.Advice)
+		}
 		if len(d.Had) > 0 {
 			d.Dropped = "there are no pools any more"
 		}
-		if l.Serves(svc) && !l.Foreign(svc) && (d.Dropped != "" || d.Problem != "") {
+		if l.Serves(svc) && !l.Foreign(svc) && (d.Dropped != "" || d.Problem.Text != "") {
 			all = append(all, d)
 		}
 	}

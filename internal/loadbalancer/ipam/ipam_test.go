@@ -323,7 +323,7 @@ func TestWithoutAPoolServicesWaitForOneOrForSomebodyElse(t *testing.T) {
 			if d.Changed() {
 				t.Errorf("%s: %v is given", d.Service, d.Addrs)
 			}
-			got = append(got, d.Service.String()+": "+d.Problem)
+			got = append(got, d.Service.String()+": "+d.Problem.Fix)
 		}
 		if d := cmp.Diff(want, got); d != "" {
 			t.Errorf("with advice %q (-want +got):\n%s", advice, d)
@@ -387,7 +387,7 @@ func TestWhyNot(t *testing.T) {
 			services := append(slices.Clone(full), tt.svc)
 			p := ipam.Allocate(snapshot(tt.pools, services...), nil)
 			i := slices.IndexFunc(p.Decisions, func(d ipam.Decision) bool { return d.Service == tt.svc.Name })
-			if got := p.Decisions[i].Problem; got != tt.want {
+			if got := p.Decisions[i].Problem.String(); got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
 		})

@@ -99,7 +99,7 @@ func TestNoAddressIsGivenTwiceUnlessItIsShared(t *testing.T) {
 				}
 				users[a] = append(users[a], svc)
 			}
-			if len(d.Addrs) == 0 && d.Problem == "" {
+			if len(d.Addrs) == 0 && d.Problem.Text == "" {
 				t.Fatalf("%s has no address, and nothing says why", d.Service)
 			}
 			if asked := svc.LoadBalancer.Addrs; len(asked) > 0 && len(d.Addrs) > 0 && !slices.Equal(asked, d.Addrs) {

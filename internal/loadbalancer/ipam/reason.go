@@ -8,6 +8,10 @@ import (
 	"minato/internal/model"
 )
 
+func problemf(format string, v ...any) model.Finding {
+	return model.AddressMissing.Findingf(format, v...)
+}
+
 // ranges lists the ranges of a family that serve a Service, in all pools or in the named one.
 func (a *allocator) ranges(svc *model.Service, ipv6 bool, pool string) string {
 	var all []string
@@ -42,26 +46,26 @@ func (a *allocator) noPools() string {
 }
 
 // exhausted says why no pool has an address for a Service.
-func (a *allocator) exhausted(svc *model.Service, ipv6 bool) string {
+func (a *allocator) exhausted(svc *model.Service, ipv6 bool) model.Finding {
 	want := svc.LoadBalancer
 	if len(a.l.Pools) == 0 {
-		return a.noPools()
+		return problemf("%s", a.noPools())
 	}
 	name := map[bool]string{false: "IPv4", true: "IPv6"}[ipv6]
 	has := func(p model.Pool) bool { return p.HasFamily(ipv6) }
 	if want.Pool != "" {
 		p := a.l.PoolNamed(want.Pool)
 		if !has(*p) {
-			return fmt.Sprintf("pool %q has no %s addresses", p.Name, name)
+			return problemf("pool %q has no %s addresses", p.Name, name)
 		}
 		if why := p.Refuses(svc); why != "" {
-			return why + "; ask for another pool"
+			return problemf("%s", why).Fixf("ask for another pool")
 		}
-		return fmt.Sprintf("no available IPs in pool %q (%s); add a range to it, or delete a Service that has one of "+
-			"its addresses", p.Name, a.ranges(svc, ipv6, p.Name))
+		return problemf("no available IPs in pool %q (%s)", p.Name, a.ranges(svc, ipv6, p.Name)).
+			Fixf("add a range to it, or delete a Service that has one of its addresses")
 	}
 	if !slices.ContainsFunc(a.l.Pools, has) {
-		return "no pool has " + name + " addresses; add a range to a pool"
+		return problemf("no pool has %s addresses", name).Fixf("add a range to a pool")
 	}
 	var refusals []string
 	open := slices.DeleteFunc(slices.Clone(a.l.Pools),
@@ -72,13 +76,14 @@ func (a *allocator) exhausted(svc *model.Service, ipv6 bool) string {
 		}
 	}
 	if len(open) > 0 && len(refusals) == len(open) {
-		return "no available IPs: " + strings.Join(refusals, "; ")
+		return problemf("no available IPs: %s", strings.Join(refusals, "; "))
 	}
 	if len(open) == 0 {
-		return "no available IPs, because no pool is given to Services that do not ask for it; name one in the annotation metallb.universe.tf/address-pool: " + a.poolNames()
+		return problemf("no available IPs, because no pool is given to Services that do not ask for it").
+			Fixf("name one in the annotation metallb.universe.tf/address-pool: %s", a.poolNames())
 	}
-	return "no available IPs in " + a.ranges(svc, ipv6, "") + "; add a range to a pool, delete a Service that has an " +
-		"address, or share one by the annotation metallb.universe.tf/allow-shared-ip"
+	return problemf("no available IPs in %s", a.ranges(svc, ipv6, "")).Fixf("add a range to a pool, delete a Service " +
+		"that has an address, or share one by the annotation metallb.universe.tf/allow-shared-ip")
 }
 
 // outside lists the ranges that are outside the nodes' networks.

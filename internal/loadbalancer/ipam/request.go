@@ -2,7 +2,6 @@ package ipam
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -26,7 +25,7 @@ type family struct {
 	got     netip.Addr
 	pool    string
 	dropped string
-	problem string
+	problem model.Finding
 }
 
 // newRequest asks for one address of each IP family that the Service has, the primary family first.
@@ -48,7 +47,8 @@ func newRequest(svc *model.Service, had []netip.Addr) *request {
 
 func (r *request) decision() Decision {
 	d := Decision{Service: r.svc.Name, Had: r.had}
-	var dropped, problems []string
+	var dropped []string
+	var problem model.Finding
 	for _, f := range r.families {
 		if f.got.IsValid() {
 			d.Addrs = append(d.Addrs, f.got)
@@ -57,20 +57,23 @@ func (r *request) decision() Decision {
 		if f.dropped != "" && f.got != f.had {
 			dropped = append(dropped, f.dropped)
 		}
-		if f.problem != "" {
-			problems = append(problems, f.problem)
+		if f.problem.Text != "" {
+			earlier := problem.String()
+			if problem = f.problem; earlier != "" {
+				problem.Text = earlier + "; " + problem.Text
+			}
 		}
 	}
 	d.Dropped = strings.Join(dropped, "; ")
 	switch {
 	case r.svc.LoadBalancer.Problem != "":
-		d.Problem = r.svc.LoadBalancer.Problem
+		d.Problem = problemf("%s", r.svc.LoadBalancer.Problem)
 	case len(r.families) == 0:
-		d.Problem = "the Service has no clusterIP"
+		d.Problem = problemf("the Service has no clusterIP")
 	case len(d.Addrs) > 0 && len(r.svc.LoadBalancer.Addrs) == 0:
 		// A dual-stack Service may go without the family that no pool has (PreferDualStack).
 	default:
-		d.Problem = strings.Join(problems, "; ")
+		d.Problem = problem
 	}
 	d.Problem = cmp.Or(d.Problem, r.unservable())
 	return d
@@ -92,11 +95,11 @@ func Gives(p *model.Pool, ipv6 bool, svc *model.Service) bool {
 }
 
 // unservable says that the Service asks for an address of an IP family that it does not have.
-func (r *request) unservable() string {
+func (r *request) unservable() model.Finding {
 	for _, a := range r.svc.LoadBalancer.Addrs {
 		if !slices.ContainsFunc(r.svc.ClusterIPs, func(c netip.Addr) bool { return c.Is6() == a.Is6() }) {
-			return fmt.Sprintf("%q is of an IP family that the Service does not have", a)
+			return problemf("%q is of an IP family that the Service does not have", a)
 		}
 	}
-	return ""
+	return model.Finding{}
 }

@@ -53,7 +53,7 @@ func (a *allocator) search(c cursor) (netip.Addr, bool) {
 		a.searches[c] = s
 	}
 	free := func(addr netip.Addr) bool {
-		return len(a.users[addr])+len(a.named[addr]) == 0 && a.unfit(addr, c.pool) == "" && !a.onRequest(addr, c.pool)
+		return len(a.users[addr])+len(a.named[addr]) == 0 && a.unfit(addr, c.pool).Text == "" && !a.onRequest(addr, c.pool)
 	}
 	for ; len(s.holes) > 0; s.holes = s.holes[1:] {
 		if free(s.holes[0]) {

@@ -164,7 +164,7 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *successor) {
 	for _, f := range s.plan.Findings(i.Name) {
 		switch {
 		case c.Result != Closed && f.Code == model.BackendMissing && m.files != nil &&
-			m.files.Elsewhere.Service(f.Cause.Namespace, f.Cause.Name) != "":
+			m.files.Elsewhere.Service(f.Cause.Namespace, f.Cause.Name).Text != "":
 			m.Skip(f.Cause.Kind, f.Cause.ObjectName, installation.NotInFiles)
 		case f.Shared:
 			c.add(Works, f.Text)

@@ -1,6 +1,7 @@
 package netpol
 
 import (
+	"cmp"
 	"fmt"
 	"hash/crc32"
 	"maps"
@@ -61,7 +62,7 @@ func (a *Allowance) Add(d Direction, c Connection, denied Decision, others ...La
 		apart[d] = append(apart[d], model.Requirement{Key: keys[0], Not: true})
 	}
 	g := grant{own: selectorOf(own.Pod.Labels, slices.Concat(isolating.Pods, apart[Egress])), scope: scope{direction: d,
-		namespace: isolating.Namespace,
+		namespace: cmp.Or(isolating.Namespace, own.Pod.Namespace),
 		port:      fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String()))}}
 	var p model.PolicyPeer
 	switch {

@@ -86,8 +86,8 @@ func PodIn(namespace string, namespaceLabels, labels map[string]string, ports []
 	if len(namespaceLabels) == 0 {
 		namespaceLabels = map[string]string{NameLabel: namespace}
 	}
-	return &Pod{Namespace: namespace, Labels: Labels{labels, true}, NamespaceLabels: Labels{namespaceLabels, true},
-		Ports: ports}
+	return &Pod{Namespace: namespace, Labels: Labels{Known: labels, Complete: true},
+		NamespaceLabels: Labels{Known: namespaceLabels, Complete: true}, Ports: ports}
 }
 
 // DNSPod stands for the cluster's DNS. It looks like the pods of kubeadm.

@@ -38,7 +38,7 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 	_, peer := d.Ends(c)
 	for _, r := range rules {
 		selected := anyOf(r.Peers, func(q model.PolicyPeer) Answer {
-			return min(answer(!q.Block.IsValid()), peer.Is(q, p.Namespace))
+			return min(Is(!q.Block.IsValid()), peer.Is(q, p.Namespace))
 		})
 		peers, ports := peer.isAny(r.Peers, p.Namespace), c.usesAny(r.Ports)
 		if peers == Yes && selected == No && peer.hidden(r.Peers) {

@@ -8,6 +8,8 @@ package netpol
 
 import (
 	"net/netip"
+	"slices"
+	"strings"
 
 	"minato/internal/model"
 )
@@ -22,7 +24,8 @@ const (
 	Yes
 )
 
-func answer(yes bool) Answer {
+// Is returns the Answer for a known fact.
+func Is(yes bool) Answer {
 	if yes {
 		return Yes
 	}
@@ -71,15 +74,27 @@ func (d Direction) Ends(c Connection) (subject, peer End) {
 // Labels are those of a pod or a namespace.
 type Labels struct {
 	Known    map[string]string
-	Complete bool // there are no others
+	Complete bool   // there are no others
+	Account  string // of a pod, for model.AccountLabel; empty if it is not known
+	Product  string // a word that the labels which name the application would have; may be empty
+}
+
+// namesOther reports whether a requirement is about the name of another application than the Product.
+func (l Labels) namesOther(r model.Requirement) bool {
+	return l.Product != "" && len(r.Values) > 0 &&
+		slices.Contains([]string{"app", "name", "app.kubernetes.io/name", "app.kubernetes.io/instance"}, r.Key) &&
+		!slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
 }
 
 func (l Labels) match(s model.Selector) Answer {
 	a := Yes
 	for _, r := range s {
-		if _, has := l.Known[r.Key]; has || l.Complete {
-			a = min(a, answer(model.Selector{r}.Matches(l.Known)))
-		} else {
+		switch _, has := l.Known[r.Key]; {
+		case r.Key == model.AccountLabel && l.Account != "":
+			a = min(a, Is(model.Selector{r}.Matches(map[string]string{r.Key: l.Account})))
+		case has || l.namesOther(r) || l.Complete && r.Key != model.AccountLabel && r.Key != model.UnknownLabel:
+			a = min(a, Is(model.Selector{r}.Matches(l.Known)))
+		default:
 			a = min(a, Unknown)
 		}
 	}
@@ -97,7 +112,7 @@ func (p *Pod) in(namespace string) Answer {
 	if p.Namespace == "" {
 		return Unknown
 	}
-	return answer(p.Namespace == namespace)
+	return Is(p.Namespace == namespace)
 }
 
 // End is one end of a connection.
@@ -106,13 +121,17 @@ type End struct {
 	Addrs netip.Prefix // its address, or the range in which the address lies
 	Also  []*Pod       // it is a peer wherever one of these is, too
 	Rest  bool         // its address lies in no block that is narrower than Addrs
+	// Assumed narrows Addrs if that has all addresses of a family.
+	Assumed  Range
+	Name     string // by which the client has found a machine outside the cluster; empty if that is not known
+	Entities Entities
 }
 
 func (e End) within(block netip.Prefix) Answer {
 	if block.Overlaps(e.Addrs) && block.Bits() > e.Addrs.Bits() {
-		return min(Unknown, answer(!e.Rest))
+		return min(Unknown, Is(!e.Rest))
 	}
-	return answer(block.Overlaps(e.Addrs))
+	return Is(block.Overlaps(e.Addrs))
 }
 
 // SelectedBy reports whether a policy applies to the end.
@@ -120,13 +139,20 @@ func (e End) SelectedBy(p model.NetworkPolicy) Answer {
 	if e.Pod == nil {
 		return No
 	}
-	return min(e.Pod.in(p.Namespace), e.Pod.Labels.match(p.Pods))
+	a := min(e.Pod.NamespaceLabels.match(p.Namespaces), e.Pod.Labels.match(p.Pods))
+	if p.Namespace == "" {
+		return a
+	}
+	return min(a, e.Pod.in(p.Namespace))
 }
 
 // Is reports whether the end is a peer of a policy in a namespace.
 func (e End) Is(p model.PolicyPeer, namespace string) Answer {
-	if p.Block.IsValid() {
-		return min(e.within(p.Block), anyOf(p.Except, e.within).not())
+	switch {
+	case p.Block.IsValid():
+		return min(e.inBlock(p), e.Entities.is(p.Entity))
+	case p.Entity != "":
+		return min(e.isNamed(p.Name), e.Entities.is(p.Entity))
 	}
 	a := e.Pod.is(p, namespace)
 	for _, other := range e.Also {
@@ -146,7 +172,7 @@ func (p *Pod) is(peer model.PolicyPeer, namespace string) Answer {
 }
 
 func (e End) isAny(peers []model.PolicyPeer, namespace string) Answer {
-	return max(answer(len(peers) == 0), anyOf(peers, func(p model.PolicyPeer) Answer { return e.Is(p, namespace) }))
+	return max(Is(len(peers) == 0), anyOf(peers, func(p model.PolicyPeer) Answer { return e.Is(p, namespace) }))
 }
 
 // Connection is the first packet of a connection.
@@ -174,20 +200,23 @@ func Numbers(p model.PolicyPort, server *Pod) (ranges []model.PolicyPort) {
 
 // usesAny reports whether the connection goes to one of the ports.
 func (c Connection) usesAny(ports []model.PolicyPort) Answer {
-	within := func(p model.PolicyPort) Answer { return answer(p.First <= c.Port && c.Port <= p.Last) }
-	return max(answer(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Answer {
+	within := func(p model.PolicyPort) Answer { return Is(p.First <= c.Port && c.Port <= p.Last) }
+	return max(Is(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Answer {
 		unseen := p.Name != "" && c.To.Pod != nil && !c.To.Pod.Labels.Complete
-		return min(answer(p.Protocol == c.Protocol), max(anyOf(Numbers(p, c.To.Pod), within), min(Unknown, answer(unseen))))
+		return min(Is(p.Protocol == c.Protocol), max(anyOf(Numbers(p, c.To.Pod), within), min(Unknown, Is(unseen))))
 	}))
 }
 
 // allowedBy reports whether a rule of a policy allows the connection.
 func (c Connection) allowedBy(p model.NetworkPolicy, d Direction) Answer {
 	rules, _ := d.Rules(p)
+	return anyOf(rules, func(r model.PolicyRule) Answer { return c.matches(r, p.Namespace, d) })
+}
+
+// matches reports whether a rule of a policy in a namespace holds for the connection.
+func (c Connection) matches(r model.PolicyRule, namespace string, d Direction) Answer {
 	_, peer := d.Ends(c)
-	return anyOf(rules, func(r model.PolicyRule) Answer {
-		return min(c.usesAny(r.Ports), peer.isAny(r.Peers, p.Namespace))
-	})
+	return min(c.usesAny(r.Ports), peer.isAny(r.Peers, namespace))
 }
 
 // Decision is the outcome of one direction of a connection.
@@ -200,6 +229,9 @@ type Decision struct {
 
 // Decide applies policies to one direction of a connection. The connection needs both directions.
 func Decide(policies []model.NetworkPolicy, d Direction, c Connection) Decision {
+	if d == Egress && c.To.Entities.World != No && !ProxiesDNS(policies, c.From) {
+		c.To.Name = unseenName
+	}
 	return decide(policies, d, c, func(p model.NetworkPolicy) Answer { return c.allowedBy(p, d) })
 }
 
@@ -238,8 +270,10 @@ func decide(policies []model.NetworkPolicy, d Direction, c Connection,
 		if min(selected, allowed) == Yes {
 			return Decision{Yes, []model.NetworkPolicy{p}}
 		}
-		selecting = append(selecting, p)
-		isolated, best, worst = max(isolated, selected), max(best, allowed), min(worst, allowed)
+		if best = max(best, allowed); !p.Open {
+			selecting = append(selecting, p)
+			isolated, worst = max(isolated, selected), min(worst, allowed)
+		}
 	}
 	switch {
 	case worst == Yes: // whichever of them select the pod, they allow the connection

@@ -54,6 +54,9 @@ func describePeer(p model.PolicyPeer, namespace string) string {
 		}
 		return text
 	}
+	if p.Entity != "" {
+		return cmp.Or(p.Name, string(p.Entity))
+	}
 	text := "pods"
 	if len(p.Pods) > 0 {
 		text += " with " + p.Pods.String()

@@ -13,26 +13,28 @@ import (
 // close refuses all requests of the rule if p asks for any protection.
 func (r *rule) close(p model.Protection) {
 	if r.protection = p; p.Wanted() {
-		r.ClosedBecause = closedReason(p, r.Passthrough)
+		r.ClosedBecause = ClosedBy(p, r.Passthrough).String()
 	}
 }
 
-// closedReason says why requests are refused, and what to do.
-func closedReason(p model.Protection, passthrough bool) string {
+// ClosedBy says why the rules of an Ingress that asks for protection are closed.
+func ClosedBy(p model.Protection, passthrough bool) model.Finding {
 	refused := "requests get error 503"
 	if passthrough {
 		refused = "TLS connections are closed"
 	}
-	reasons := slices.Clip(p.Controller)
+	reasons, fix := slices.Clip(p.Controller), ""
 	if len(p.Annotations) > 0 {
 		whose := ""
 		if p.From != (model.IngressName{}) {
 			whose = " of Ingress " + p.From.String()
 		}
-		reasons = append(reasons, fmt.Sprintf("minato cannot give the protection that these annotations%s ask for: %s; "+
-			"remove them if everybody may have access", whose, strings.Join(p.Annotations, ", ")))
+		reasons = append(reasons, fmt.Sprintf("minato cannot give the protection that these annotations%s ask for: %s",
+			whose, strings.Join(p.Annotations, ", ")))
+		fix = "remove them if everybody may have access"
 	}
-	return refused + ", because " + strings.Join(reasons, "; and because ")
+	return model.Finding{Code: model.Closed, Text: refused + ", because " + strings.Join(reasons, "; and because "),
+		Fix: fix}
 }
 
 // widened returns an expression that matches at least the paths of one that only nginx supports, such as one with a

@@ -21,7 +21,7 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 	}
 	out := Report{Findings: slices.Clone(i.Findings)}
 	if i.Served && i.Protection.Wanted() {
-		out.Findings.Add(model.Closed.Findingf("%s", closedReason(i.Protection, false)))
+		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(i.Protection, false).String()))
 	}
 	for key := range hostKeys(i) {
 		if host, _ := c.reports.Get(key); host != nil && host.byIngress[i.Name] != nil {
@@ -42,24 +42,21 @@ func (c *Compiled) Refused(h *table.Host) (reasons []string) {
 	return reasons
 }
 
-// Neglect says why an Ingress that names a host has no rules, and what would give it some.
-type Neglect struct{ Cause, Cure string }
-
 // Unserved finds the Ingresses that name a host but have no rules: canaries, and Ingresses of other classes.
-func Unserved(s *model.Snapshot, host string) (all []Neglect) {
+func Unserved(s *model.Snapshot, host string) (all model.Findings) {
 	named := func(r model.IngressRule) bool { return r.Host == host }
 	for i := range s.Ingresses() {
 		if i.Served && i.Canary == nil || !slices.ContainsFunc(i.Rules, named) {
 			continue
 		}
-		why := fmt.Sprintf("minato does not serve its class %q", i.Class)
+		code, why := model.ClassUnserved, fmt.Sprintf("minato does not serve its class %q", i.Class)
 		cure := "set spec.ingressClassName to a class of minato, which `kubectl get ingressclasses` lists"
 		if i.Served {
-			why, cure = "it is a canary", "create a main Ingress, without annotation canary"
+			code, why, cure = model.CanaryUnused, "it is a canary", "create a main Ingress, without annotation canary"
 		} else if i.Class == "" {
 			why = "it has no class, and no IngressClass of minato is the default"
 		}
-		all = append(all, Neglect{fmt.Sprintf("Ingress %s has this host, but %s", i.Name, why), cure})
+		all = append(all, code.Findingf("Ingress %s has this host, but %s", i.Name, why).Fixf("%s", cure))
 	}
 	return all
 }

@@ -8,12 +8,14 @@ import (
 	"slices"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/calls"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/printer"
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/inspect/report"
 	"minato/internal/model"
 	"minato/internal/source/kube"
+	"minato/internal/source/vendors"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/netns"
 	"minato/internal/text/layout"
@@ -31,9 +33,9 @@ func (c control) explain(ctx context.Context, to string, q controlsocket.Query, 
 		return 0, err
 	}
 	if q.Output != controlsocket.Text {
-		return r.Verdict.ExitCode(), controlsocket.Encode(w, q.Output, r)
+		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
 	}
-	return r.Verdict.ExitCode(), printer.Result(w, r, layoutOf(q))
+	return r.ExitCode(q.Strict), printer.Result(w, r, layoutOf(q))
 }
 
 func (c control) explanation(ctx context.Context, q explain.Query) (explain.Result, error) {
@@ -51,15 +53,19 @@ func (c control) check(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	}
 	r.IgnoreAnnotated(kube.Annotation(ctx, c.Pods(ctx).Client, q.Namespace, check.IgnoreAnnotation))
 	if q.Output != controlsocket.Text {
-		return r.ExitCode(), controlsocket.Encode(w, q.Output, r)
+		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
 	}
-	return r.ExitCode(), printer.Report(w, r, layoutOf(q))
+	r.Calls = nil
+	return r.ExitCode(q.Strict), printer.Report(w, r, layoutOf(q))
 }
 
 func (c control) report(ctx context.Context, namespace string) (check.Report, error) {
 	pods := c.Pods(ctx)
 	pods.Load()
-	r := check.Run(c.world(ctx, pods), namespace)
+	w := c.world(ctx, pods)
+	r := check.Run(w, namespace)
+	calls.Add(w, namespace, nil, &r)
+	r.DropRepeatedCalls()
 	for _, what := range pods.Unread() {
 		r.NotChecked = append(r.NotChecked, what+", which the role minato:agent may not list")
 	}
@@ -74,6 +80,7 @@ func (c control) world(ctx context.Context, pods *kube.Pods) explain.World {
 	w.Pods, w.PodCIDRs, w.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
 	w.SetEngine(c.Policies.Engine())
 	w.Denials = c.Policies.Denials
+	w.Vendors = vendors.Convert(vendors.List(ctx, pods.Client, nil), vendors.Services{Snapshot: w.Snapshot})
 	w.FormerNetworks = settings.Nodes[0].Former
 	if node.View.Frozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()

@@ -16,8 +16,10 @@ func (c control) applyFindings(r *explain.Result) {
 	way := c.wayOf(r)
 	for _, f := range c.Network.Findings() {
 		if f.Broken && f.Cuts&way != 0 {
-			r.Drop("%s", f.Text)
-			r.Blame(explain.Diagnosis{Cause: f.Text, Cure: "`minato status` shows the commands that open the way"})
+			r.Drop(model.HostBlocks, "%s", f.Text)
+			r.Blame(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
+			r.Doubt, r.Gap = "", model.Finding{}
+			r.Settle()
 			for i := range r.Backends {
 				r.Backends[i].Verdict, r.Backends[i].Beyond = explain.Dropped, "the way through this machine is broken"
 			}

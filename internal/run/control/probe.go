@@ -44,9 +44,9 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 		})
 	}
 	if q.Output != controlsocket.Text {
-		return r.Verdict.ExitCode(), errors.Join(err, controlsocket.Encode(w, q.Output, r))
+		return r.ExitCode(q.Strict), errors.Join(err, controlsocket.Encode(w, q.Output, r))
 	}
-	return r.Verdict.ExitCode(), errors.Join(err, printer.Result(w, r, layoutOf(q)))
+	return r.ExitCode(q.Strict), errors.Join(err, printer.Result(w, r, layoutOf(q)))
 }
 
 // anyPod returns an ordinary running pod of the origin's namespace, if possible one that is not a backend.

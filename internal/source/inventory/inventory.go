@@ -45,6 +45,7 @@ type Inventory struct {
 	Engine        *netpol.Engine                // of `minato up`, if that has NetworkPolicies
 	Machine       []netip.Addr                  // of model.MachineName, with `minato up`
 
+	ServiceLabels map[model.ServiceName]map[string]string
 	// Assumed says what was taken for granted about Gateways and routes.
 	Assumed map[model.ObjectRef]model.Assumption
 	// Unreadable names the objects that are missing from the snapshot, with the reasons.
@@ -86,7 +87,7 @@ type collection struct {
 func newCollection(from source.Reader, pods *kube.Pods, unseen Unseen) *collection {
 	i := &Inventory{Pods: pods, Classes: map[string]model.IngressClass{}, NodesOutside: map[netip.Addr]netip.Addr{},
 		FlannelVXLAN: map[string]bool{}, CalicoTunnels: map[string][]netip.Addr{},
-		Assumed: map[model.ObjectRef]model.Assumption{}}
+		Assumed: map[model.ObjectRef]model.Assumption{}, ServiceLabels: map[model.ServiceName]map[string]string{}}
 	return &collection{from: from, Inventory: i, namespaces: map[string]source.Namespace{},
 		nginx:    map[string]*source.ClassObject{},
 		gateways: gatewayAPI{objects: map[model.ObjectRef]*unstructured.Unstructured{}, unseen: unseen, assumed: i.Assumed}}
@@ -189,8 +190,9 @@ func (c *collection) addService(o *corev1.Service) {
 	if _, ok := c.namespaces[o.Namespace]; !ok { // the account may not list them
 		c.namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 	}
-	// Kubespray and RKE2 give the Service another name, but the usual label.
 	name := source.NameOf(o)
+	c.ServiceLabels[name] = o.Labels
+	// Kubespray and RKE2 give the Service another name, but the usual label.
 	if name == model.DNSService || c.DNS.Name == "" && name.Namespace == model.DNSService.Namespace &&
 		o.Labels[model.DNSLabel] == model.DNSValue && o.Spec.ClusterIP != corev1.ClusterIPNone {
 		c.DNS = name

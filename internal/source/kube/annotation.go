@@ -12,7 +12,10 @@ import (
 // once, in the namespace scope, or for "" in all namespaces. An object that cannot be read has no annotation.
 func Annotation(ctx context.Context, client API, scope, key string) func(model.ObjectRef) string {
 	inputs, values, listed := source.DefaultInputs(), map[model.ObjectRef]string{}, map[[2]string]error{}
-	inputs = append(inputs, source.Input{Kind: source.NetworkPolicyKind})
+	for _, k := range []source.Kind{source.NetworkPolicyKind, source.PodKind, source.ConfigMapKind, source.DeploymentKind,
+		source.DaemonSetKind, source.StatefulSetKind, source.JobKind, source.CronJobKind} {
+		inputs = append(inputs, source.Input{Kind: k})
+	}
 	list := func(k source.Kind, namespace string) error {
 		err, done := listed[[2]string{k.Name, namespace}]
 		if !done {

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -16,12 +17,15 @@ import (
 
 // held are the objects of a whole cluster, with indexes for questions about every Service.
 type held struct {
-	all      []model.Pod
-	byName   map[model.ObjectName]model.Pod
-	byLabel  map[labelKey][]int // indexes of all
-	slices   map[string]map[string]string
-	policies map[string][]model.NetworkPolicy
-	labels   map[string]map[string]string // of namespaces
+	all        []model.Pod
+	byName     map[model.ObjectName]model.Pod
+	byLabel    map[labelKey][]int // indexes of all
+	byAddr     map[netip.Addr][]int
+	byNode     map[string][]int
+	configMaps map[model.ObjectName]*corev1.ConfigMap
+	slices     map[string]map[string]string
+	policies   map[string][]model.NetworkPolicy
+	labels     map[string]map[string]string // of namespaces
 }
 
 // labelKey is a label in a namespace. An empty namespace stands for all, and so does an empty label.
@@ -32,13 +36,18 @@ func (p *Pods) Add(objects ...runtime.Object) {
 	if p.held == nil {
 		p.held = &held{byName: map[model.ObjectName]model.Pod{}, byLabel: map[labelKey][]int{},
 			slices: map[string]map[string]string{}, policies: map[string][]model.NetworkPolicy{},
-			labels: map[string]map[string]string{}}
+			labels: map[string]map[string]string{}, byAddr: map[netip.Addr][]int{}, byNode: map[string][]int{},
+			configMaps: map[model.ObjectName]*corev1.ConfigMap{}}
 	}
 	h := p.held
 	for _, o := range objects {
 		switch o := o.(type) {
 		case *corev1.Pod:
-			h.addPod(o)
+			pod := Pod(o)
+			h.addPod(pod)
+			p.samples.add(o, pod)
+		case *corev1.ConfigMap:
+			h.configMaps[source.NameOf(o)] = o
 		case *corev1.Namespace:
 			h.labels[o.Name] = labelsOf(o)
 		case *discoveryv1.EndpointSlice:
@@ -58,8 +67,7 @@ func (p *Pods) Add(objects ...runtime.Object) {
 	}
 }
 
-func (h *held) addPod(o *corev1.Pod) {
-	pod := Pod(o)
+func (h *held) addPod(o model.Pod) {
 	keys := []labelKey{{o.Namespace, ""}}
 	for k, v := range o.Labels {
 		keys = append(keys, labelKey{o.Namespace, k + "=" + v}, labelKey{"", k + "=" + v})
@@ -67,7 +75,20 @@ func (h *held) addPod(o *corev1.Pod) {
 	for _, k := range keys {
 		h.byLabel[k] = append(h.byLabel[k], len(h.all))
 	}
-	h.all, h.byName[source.NameOf(o)] = append(h.all, pod), pod
+	for _, a := range []netip.Addr{o.Addr, o.OtherAddr} {
+		if a.IsValid() {
+			h.byAddr[a] = append(h.byAddr[a], len(h.all))
+		}
+	}
+	h.byNode[o.Node] = append(h.byNode[o.Node], len(h.all))
+	h.all, h.byName[model.ObjectName{Namespace: o.Namespace, Name: o.Name}] = append(h.all, o), o
+}
+
+func (h *held) pick(indexes []int) (pods []model.Pod) {
+	for _, i := range indexes {
+		pods = append(pods, h.all[i])
+	}
+	return pods
 }
 
 // selected visits only the pods with the rarest label of the selector.
@@ -98,5 +119,5 @@ func (p *Pods) Load() {
 		}
 	}
 	all.held.slices = nil // they are rarely needed, so Slices asks for them
-	p.held, p.err = all.held, errors.Join(p.err, all.err)
+	p.held, p.samples, p.err = all.held, all.samples, errors.Join(p.err, all.err)
 }

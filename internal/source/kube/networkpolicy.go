@@ -2,8 +2,6 @@ package kube
 
 import (
 	"cmp"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,12 +11,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/client-go/kubernetes"
 	netutils "k8s.io/utils/net"
 
 	"minato/internal/model"
@@ -50,6 +44,13 @@ func NetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
 		return p, fmt.Errorf("read NetworkPolicy %s/%s: %w", o.Namespace, o.Name, r.err)
 	}
 	return p, nil
+}
+
+// Selector converts a label selector, which may be nil.
+func Selector(o *metav1.LabelSelector) (model.Selector, error) {
+	var r policyReader
+	s := r.selector(o)
+	return s, r.err
 }
 
 // policyReader converts the parts of a NetworkPolicy, and keeps the first error.
@@ -132,66 +133,4 @@ func (r *policyReader) selector(o *metav1.LabelSelector) (s model.Selector) {
 			Not: e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist})
 	}
 	return s
-}
-
-// otherPolicyKinds returns the kinds of an API group that can allow or block connections, beside NetworkPolicy.
-func otherPolicyKinds(group string) []string {
-	switch group {
-	case "policy.networking.k8s.io":
-		return []string{"AdminNetworkPolicy", "BaselineAdminNetworkPolicy", "ClusterNetworkPolicy"}
-	case "crd.projectcalico.org", "projectcalico.org":
-		return []string{"GlobalNetworkPolicy", "NetworkPolicy"}
-	case "cilium.io":
-		return []string{"CiliumClusterwideNetworkPolicy", "CiliumNetworkPolicy"}
-	case "crd.antrea.io":
-		return []string{"ClusterNetworkPolicy", "NetworkPolicy"}
-	case "k8s.ovn.org":
-		return []string{"EgressFirewall"}
-	case "networking.gke.io":
-		return []string{"FQDNNetworkPolicy"}
-	case "networking.k8s.aws":
-		return []string{"ApplicationNetworkPolicy", "ClusterNetworkPolicy"}
-	case "vpcresources.k8s.aws":
-		return []string{"SecurityGroupPolicy"}
-	}
-	return nil
-}
-
-// OtherPoliciesAmong returns those kinds that belong to other policy APIs. Each is written as Kind.group.
-func OtherPoliciesAmong(kinds []string) []string {
-	return slices.DeleteFunc(slices.Clone(kinds), func(text string) bool {
-		kind := schema.ParseGroupKind(text)
-		return !slices.Contains(otherPolicyKinds(kind.Group), kind.Kind)
-	})
-}
-
-// OtherPolicies returns the kinds of other policy APIs that a cluster uses, as Kind.group. A kind is left out only if
-// the cluster is known to have no object of it.
-func OtherPolicies(ctx context.Context, client kubernetes.Interface) (kinds []string) {
-	api := client.Discovery().RESTClient()
-	if api == nil {
-		return nil
-	}
-	var groups metav1.APIGroupList
-	if raw, err := api.Get().AbsPath("/apis").SetHeader("Accept", "application/json").DoRaw(ctx); err == nil {
-		_ = json.Unmarshal(raw, &groups) // without discovery, no other API is known
-	}
-	for _, g := range groups.Groups {
-		for _, kind := range otherPolicyKinds(g.Name) {
-			resource, _ := meta.UnsafeGuessKindToResource(schema.GroupVersionKind{Kind: kind})
-			for _, v := range g.Versions { // a group may serve each kind in another version
-				raw, err := api.Get().AbsPath("/apis", v.GroupVersion, resource.Resource).Param("limit", "1").
-					SetHeader("Accept", "application/json").DoRaw(ctx)
-				if apierrors.IsNotFound(err) {
-					continue
-				}
-				var list struct{ Items []struct{} }
-				if err != nil || json.Unmarshal(raw, &list) != nil || len(list.Items) > 0 {
-					kinds = append(kinds, kind+"."+g.Name)
-				}
-				break
-			}
-		}
-	}
-	return kinds
 }

@@ -1,16 +1,10 @@
 package kube_test
 
 import (
-	"io"
-	"net/http"
-	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
 	"minato/internal/source/kube"
@@ -35,31 +29,5 @@ func TestANetworkPolicyThatTheAPIWouldRefuseIsAnError(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "shop/p") {
 			t.Errorf("%s: got %v, want an error with %s", spec, err, want)
 		}
-	}
-}
-
-func TestOtherPolicyAPIsCountUnlessTheyAreKnownToBeEmpty(t *testing.T) {
-	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case "/apis":
-			io.WriteString(w, `{"groups": [{"name": "apps", "versions": [{"groupVersion": "apps/v1"}]},
-				{"name": "cilium.io", "versions": [{"groupVersion": "cilium.io/v2"}]},
-				{"name": "policy.networking.k8s.io", "versions": [{"groupVersion": "policy.networking.k8s.io/v1alpha2"},
-					{"groupVersion": "policy.networking.k8s.io/v1alpha1"}]}]}`)
-		case "/apis/policy.networking.k8s.io/v1alpha1/adminnetworkpolicies":
-			io.WriteString(w, `{"items": [{"metadata": {"name": "one"}}]}`)
-		case "/apis/cilium.io/v2/ciliumnetworkpolicies":
-			io.WriteString(w, `{"items": []}`)
-		case "/apis/cilium.io/v2/ciliumclusterwidenetworkpolicies":
-			w.WriteHeader(http.StatusForbidden)
-		default:
-			http.NotFound(w, r)
-		}
-	}))
-	defer api.Close()
-	got := kube.OtherPolicies(t.Context(), kubernetes.NewForConfigOrDie(&rest.Config{Host: api.URL, QPS: -1}))
-	want := []string{"CiliumClusterwideNetworkPolicy.cilium.io", "AdminNetworkPolicy.policy.networking.k8s.io"}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }

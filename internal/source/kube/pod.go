@@ -24,7 +24,7 @@ func Pod(o *corev1.Pod) model.Pod {
 		Namespace: o.Namespace, Name: o.Name, Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork,
 		Phase: string(o.Status.Phase), Labels: o.Labels, DNSPolicy: string(cmp.Or(o.Spec.DNSPolicy, corev1.DNSClusterFirst)),
 		Owner: owner(o), Trouble: TroubleOf(o).Text, Hostname: o.Spec.Hostname, Subdomain: o.Spec.Subdomain,
-		StockImage: stockImage(o),
+		StockImage: stockImage(o), Account: cmp.Or(o.Spec.ServiceAccountName, "default"),
 	}
 	p.Addr, _ = netip.ParseAddr(o.Status.PodIP) // invalid if the pod has not started yet
 	p.NodeAddr, _ = netip.ParseAddr(o.Status.HostIP)

@@ -38,8 +38,8 @@ type Pods struct {
 	slices   map[string]map[string]string
 	podless  map[string][]model.Pod
 	webhooks map[model.ServiceName][]model.Webhook
+	samples  samples
 	unread   []string
-	refused  []string // their resources
 	err      error
 }
 
@@ -63,13 +63,15 @@ func (p *Pods) failed(err error, resource, namespace string) bool {
 	case !apierrors.IsForbidden(err):
 		p.err = errors.Join(p.err, fmt.Errorf("list %s: %w", what, err))
 	case !slices.Contains(p.unread, what):
-		p.unread, p.refused = append(p.unread, what), append(p.refused, resource)
+		p.unread = append(p.unread, what)
 	}
 	return true
 }
 
-// Refused reports whether the account has lacked the right to list a resource.
-func (p *Pods) Refused(resource string) bool { return slices.Contains(p.refused, resource) }
+// Refused reports whether the account has lacked the right to list a kind in a namespace.
+func (p *Pods) Refused(k source.Kind, namespace string) bool {
+	return slices.Contains(p.unread, source.Scope(k.Resource, namespace))
+}
 
 // each yields the objects of a query, and reports whether they could be read.
 func each[O source.Object](p *Pods, k source.Kind, q source.Query, yield func(O)) bool {
@@ -93,7 +95,7 @@ func (p *Pods) At(a netip.Addr) (model.Pod, bool) {
 		return (pod.Addr == a || pod.OtherAddr == a) && !pod.HostNetwork && !pod.Ended()
 	}
 	if p.held != nil {
-		return find(p.held.all, has)
+		return find(p.held.pick(p.held.byAddr[a]), has)
 	}
 	return find(p.anywhere(source.Query{Fields: "status.podIP=" + a.String()}), has)
 }
@@ -130,7 +132,7 @@ func (p *Pods) Match(selector string) []model.Pod {
 // On returns the pods of a node that have not ended.
 func (p *Pods) On(node string) (pods []model.Pod) {
 	if p.held != nil {
-		pods = slices.Clone(p.held.all)
+		pods = p.held.pick(p.held.byNode[node])
 	} else {
 		pods = p.anywhere(source.Query{Fields: "spec.nodeName=" + node})
 	}
@@ -153,7 +155,10 @@ func (p *Pods) anywhere(q source.Query) []model.Pod {
 // list returns a copy, which the caller may change.
 func (p *Pods) list(q source.Query) (pods []model.Pod, known bool) {
 	l := memo(&p.pods, q, func() (l podList) {
-		l.known = each(p, source.PodKind, q, func(o *corev1.Pod) { l.pods = append(l.pods, Pod(o)) })
+		l.known = each(p, source.PodKind, q, func(o *corev1.Pod) {
+			l.pods = append(l.pods, Pod(o))
+			p.samples.add(o, l.pods[len(l.pods)-1])
+		})
 		return l
 	})
 	return slices.Clone(l.pods), l.known

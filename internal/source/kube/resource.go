@@ -8,6 +8,7 @@ import (
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -68,6 +69,12 @@ func ResourceOf(c kubernetes.Interface, k source.Kind, q source.Query) Resource 
 		return typed(c.AppsV1().Deployments(q.Namespace), q)
 	case *appsv1.DaemonSet:
 		return typed(c.AppsV1().DaemonSets(q.Namespace), q)
+	case *appsv1.StatefulSet:
+		return typed(c.AppsV1().StatefulSets(q.Namespace), q)
+	case *batchv1.Job:
+		return typed(c.BatchV1().Jobs(q.Namespace), q)
+	case *batchv1.CronJob:
+		return typed(c.BatchV1().CronJobs(q.Namespace), q)
 	}
 	return typed(customClient{Custom(c).Resource(k.In(k.Versions[0])).Namespace(q.Namespace)}, q)
 }

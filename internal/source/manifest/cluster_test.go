@@ -137,7 +137,7 @@ func TestBackendsThatTheFilesDoNotMake(t *testing.T) {
 			"Deployment default/web has the right to make its endpoints"},
 	} {
 		s := read(t, append(c.others, selecting("x", c.selector, c.port))...)
-		if got := s.Elsewhere.Pods("default", "x"); got != c.want ||
+		if got := s.Elsewhere.Pods("default", "x").Text; got != c.want ||
 			len(s.Problems) > 0 != strings.Contains(got, "has an error") {
 			t.Errorf("%s: %q with the problems %q, want %q", c.name, got, s.Problems, c.want)
 		}
@@ -146,7 +146,7 @@ func TestBackendsThatTheFilesDoNotMake(t *testing.T) {
 		selecting("etcd, namespace: kube-system", "component: etcd", 2381),
 		selecting("dns, namespace: kube-system", "k8s-app: kube-dns", 10054))
 	for _, name := range []string{"etcd", "dns"} {
-		if got := s.Elsewhere.Pods("kube-system", name); !strings.Contains(got, "the cluster") {
+		if got := s.Elsewhere.Pods("kube-system", name).Text; !strings.Contains(got, "the cluster") {
 			t.Errorf("the pods of %s belong to the cluster, but the reason is %q", name, got)
 		}
 	}
@@ -165,7 +165,7 @@ func TestServicesThatTheFilesDoNotHave(t *testing.T) {
 		{"wbe", []string{web, queue}, ""},
 		{"mail-client", []string{web, queue}, "an operator may make it for Broker default/mail"},
 	} {
-		if got := read(t, c.documents...).Elsewhere.Service("default", c.name); got != c.want {
+		if got := read(t, c.documents...).Elsewhere.Service("default", c.name).Text; got != c.want {
 			t.Errorf("%s beside %q: %q, want %q", c.name, c.documents, got, c.want)
 		}
 	}

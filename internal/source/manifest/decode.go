@@ -26,6 +26,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/manifest/document"
+	"minato/internal/source/vendors"
 )
 
 // builtIn is a kind that the package reads.
@@ -114,15 +115,17 @@ func (s *Set) readObject(o *object, inFolder bool) {
 
 // identify reads an object by its kind.
 func (s *Set) identify(o *object) {
+	written := o.json
 	s.Unknown.replaceIn(o)
 	o.meta = document.Lenient[metav1.ObjectMeta](document.Lenient[header](o.json).Metadata)
 	if o.meta.Name == "" && o.meta.GenerateName != "" {
 		o.meta.Name = fmt.Sprint(o.meta.GenerateName, s.found)
 	}
 	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Unknown.StandIn(o.doc.Namespace()), s.namespace)
-	if _, run := o.doc.Origin(); run != "" && o.doc.Namespace() == "" && s.namespace == corev1.NamespaceDefault &&
+	if _, run := o.doc.Origin(); s.Elsewhere.rendered && o.doc.Namespace() == "" &&
+		s.namespace == corev1.NamespaceDefault &&
 		slices.Contains([]string{"Service", "Ingress", "Deployment", "StatefulSet", "DaemonSet"}, o.kind) {
-		s.Elsewhere.open = true
+		s.Elsewhere.open = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
 	}
 	if o.kind == "Namespace" || o.kind == "IngressClass" || o.kind == model.KindGatewayClass {
 		o.namespace = ""
@@ -134,7 +137,6 @@ func (s *Set) identify(o *object) {
 		i = slices.IndexFunc(builtIns, func(b builtIn) bool { return similar(b.kind(), o.kind) })
 	}
 	s.noteSecret(o)
-	s.noteOtherPolicy(o)
 	switch group := o.group(); {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
 		s.reject(o, "kind", document.Unrendered)
@@ -143,6 +145,8 @@ func (s *Set) identify(o *object) {
 		s.rights.add(o)
 	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"): // both have these fields
 		s.Objects = append(s.Objects, new(document.Lenient[admissionv1.ValidatingWebhookConfiguration](o.json)))
+	case slices.Contains(vendors.Kinds(group), o.kind):
+		s.readVendor(o, written)
 	case group == model.GatewayGroup:
 		s.readGatewayAPI(o)
 	case strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io"):

@@ -17,51 +17,58 @@ import (
 )
 
 // Elsewhere is what may be deployed beside a Set: by its charts, remote bases and operators, and by the other roots.
-// Each method says why something that the Set lacks may exist, or returns "".
+// Each method says why something that the Set lacks may exist, and how to find out. The answer is zero if there is
+// no such reason.
 type Elsewhere struct {
 	unseen       map[model.ObjectRef]string // the answers of Unseen
 	own          *Set
 	root         *repository.Root
 	sets         []*Set   // of all roots
 	unknownKinds []string // of all roots
-	open         bool     // a rendered object has no namespace, and the user has named none
+	rendered     bool     // the root has kustomizations or charts, so a plain file is not simply applied as it is
+	open         string   // what leaves an object without a namespace, if the user has named none
+}
+
+// mayExist is a reason that only the cluster can settle.
+func mayExist(format string, v ...any) model.Finding {
+	return model.UncheckedObject.Findingf(format, v...).Fixf("ask the cluster with --context")
 }
 
 // makes answers for an object whose name points to its source.
-func (e *Elsewhere) makes(k key) string {
+func (e *Elsewhere) makes(k key) model.Finding {
 	return cmp.Or(e.named(k.namespace, k.name), e.own.Unknown.mayExist(k),
 		e.beside(func(other *Set) bool {
-			return other.Has(k.kind, k.namespace, k.name) || other.Elsewhere.named(k.namespace, k.name) != ""
+			return other.Has(k.kind, k.namespace, k.name) || other.Elsewhere.named(k.namespace, k.name).Text != ""
 		}))
 }
 
-func (e *Elsewhere) podsOf(svc *corev1.Service) string {
+func (e *Elsewhere) podsOf(svc *corev1.Service) model.Finding {
 	values := slices.Collect(maps.Values(svc.Spec.Selector))
 	return e.beside(func(other *Set) bool {
-		return len(other.selected(svc)) > 0 || other.Elsewhere.named(svc.Namespace, values...) != ""
+		return len(other.selected(svc)) > 0 || other.Elsewhere.named(svc.Namespace, values...).Text != ""
 	})
 }
 
 // unplaced answers for two objects in different namespaces. A base often leaves its namespace to whoever applies it.
-func (e *Elsewhere) unplaced(a, b string) string {
-	if e.open && (a == corev1.NamespaceDefault || b == corev1.NamespaceDefault) {
-		return "the kustomization sets no namespace; give -n the one that it is applied in"
+func (e *Elsewhere) unplaced(a, b string) model.Finding {
+	if e.open != "" && (a == corev1.NamespaceDefault || b == corev1.NamespaceDefault) {
+		return mayExist("%s sets no namespace, and -n names none", e.open).Fixf("give -n the one that it is applied in")
 	}
-	return ""
+	return model.Finding{}
 }
 
-func (e *Elsewhere) beside(has func(*Set) bool) string {
+func (e *Elsewhere) beside(has func(*Set) bool) model.Finding {
 	for _, other := range e.sets {
 		if root := other.Elsewhere.root; other != e.own && has(other) && !root.Excludes(e.root) {
-			return "see " + other.Root + ": that root is checked apart, but may be deployed too"
+			return mayExist("see %s: that root is checked apart, but may be deployed too", other.Root)
 		}
 	}
-	return ""
+	return model.Finding{}
 }
 
 // named answers for a maker whose release is part of one of the words, or whose values have one of them. Charts keep
 // the name of a release in one piece.
-func (e *Elsewhere) named(namespace string, words ...string) string {
+func (e *Elsewhere) named(namespace string, words ...string) model.Finding {
 	return e.maker(namespace, func(m repository.Maker) bool {
 		return slices.ContainsFunc(words, func(word string) bool {
 			return m.Release != "" && hasWords(word, m.Release) ||
@@ -79,13 +86,13 @@ func hasValue(values []byte, word string) bool {
 }
 
 // like answers for a maker whose release has nearly this name, so that a reader may notice a typing error.
-func (e *Elsewhere) like(namespace, name string) string {
+func (e *Elsewhere) like(namespace, name string) model.Finding {
 	return e.maker(namespace, func(m repository.Maker) bool { return similar(m.Release, name) })
 }
 
 // in answers for any maker of a namespace. One without a namespace counts for the default one, for those in which the
 // files have no pods, and for one that is part of its name.
-func (e *Elsewhere) in(namespace string) string {
+func (e *Elsewhere) in(namespace string) model.Finding {
 	letters := func(name string) string { return notInLabel.ReplaceAllString(strings.ToLower(name), "") }
 	open := namespace == e.own.namespace || len(e.own.ownPods(namespace)) == 0
 	return e.maker(namespace, func(m repository.Maker) bool {
@@ -93,34 +100,69 @@ func (e *Elsewhere) in(namespace string) string {
 	})
 }
 
-func (e *Elsewhere) maker(namespace string, fits func(repository.Maker) bool) string {
-	var names []string
-	for _, m := range e.root.Makers {
-		if (m.Namespace == namespace || m.Namespace == "" || variable.MatchString(m.Namespace)) && fits(m) {
-			names = append(names, m.Name)
-		}
-	}
-	if names = slices.Compact(names); len(names) == 0 {
-		return ""
-	}
-	return plural.List(names, 2) + map[bool]string{true: " was", false: " were"}[len(names) == 1] +
-		" not rendered, and may create this"
-}
-
-// Policies says why further policies may hold in a namespace.
-func (e *Elsewhere) Policies(namespace string) string {
-	if o, ok := e.own.otherPolicies[namespace]; ok || e.own.otherPolicies[""] != (key{}) {
-		return cmp.Or(o, e.own.otherPolicies[""]).String() + " may allow it"
-	}
-	return e.beside(func(other *Set) bool {
-		return slices.ContainsFunc(other.objects, func(o *object) bool {
-			return o.kind == "NetworkPolicy" && o.namespace == namespace && e.own.byKey[o.key] == nil
-		})
+func (e *Elsewhere) maker(namespace string, fits func(repository.Maker) bool) model.Finding {
+	return e.among(func(m repository.Maker) bool {
+		return (m.Namespace == namespace || m.Namespace == "" || variable.MatchString(m.Namespace)) && fits(m)
 	})
 }
 
+// among answers for the makers of all namespaces.
+func (e *Elsewhere) among(fits func(repository.Maker) bool) model.Finding {
+	var names []string
+	charts := false
+	for _, m := range e.root.Makers {
+		if fits(m) {
+			names, charts = append(names, m.Name), charts || m.Chart
+		}
+	}
+	if names = slices.Compact(names); len(names) == 0 {
+		return model.Finding{}
+	}
+	why := mayExist("%s %s not rendered, and may create this", plural.List(names, 2),
+		map[bool]string{true: "was", false: "were"}[len(names) == 1])
+	if charts {
+		return why.Fixf("render the charts with --helm --helm-download, or %s", why.Fix)
+	}
+	return why
+}
+
+// policyValue matches the values of a chart that has policies.
+var policyValue = regexp.MustCompile(`(?i)networkpolic`)
+
+// Policies says why further policies may hold in a namespace.
+func (e *Elsewhere) Policies(namespace string) model.Finding {
+	chart := e.maker(namespace, func(m repository.Maker) bool {
+		return m.Namespace != "" && policyValue.Match(m.Values) || strings.Contains(m.Release, "polic")
+	})
+	return cmp.Or(chart, e.beside(func(other *Set) bool {
+		return slices.ContainsFunc(other.objects, func(o *object) bool {
+			return strings.Contains(o.kind, "NetworkPolicy") && (o.namespace == namespace || o.namespace == "") &&
+				e.own.byKey[o.key] == nil
+		})
+	}))
+}
+
 // Clients says why a namespace may have further pods, or further policies that admit some.
-func (e *Elsewhere) Clients(namespace string) string {
+func (e *Elsewhere) Clients(namespace string) model.Finding {
 	return cmp.Or(e.Policies(namespace), e.creator(namespace, "the clients", "pods", "jobs", "deployments"),
 		e.beside(func(other *Set) bool { return len(other.ownPods(namespace)) > 0 }))
+}
+
+// More says why further objects of some kinds may exist, for a finding with a Cause.
+func (e *Elsewhere) More(kinds model.More, cause model.ObjectRef) model.Finding {
+	switch {
+	case kinds&model.MoreServices != 0 && cause.Kind == "Service" && cause.Name != "":
+		return e.Service(cause.Namespace, cause.Name)
+	case kinds&(model.MoreServices|model.MoreMiddlewares) != 0 && cause.Name != "":
+		return e.object(key{cause.Kind, cause.Namespace, cause.Name}, e.in(cause.Namespace))
+	case kinds&model.MoreBackends != 0:
+		return e.Pods(cause.Namespace, cause.Name)
+	case kinds&model.MoreRoutes != 0:
+		return e.Routes(cause.Name)
+	case kinds&model.MoreClients != 0:
+		return e.Clients(cause.Namespace)
+	case kinds&model.MorePolicies != 0:
+		return e.Policies(cause.Namespace)
+	}
+	return model.Finding{}
 }

@@ -156,7 +156,7 @@ func (e *Elsewhere) Unseen(ref model.ObjectRef) string {
 	if why, ok := e.unseen[ref]; ok {
 		return why
 	}
-	mistake, made := false, e.in(ref.Namespace) != ""
+	mistake, made := false, e.in(ref.Namespace).Text != ""
 	for k, o := range e.own.byKey {
 		switch beside := k.namespace == ref.Namespace; {
 		case o.doc == nil && !o.borrowed || ref.Kind == "Namespace":
@@ -167,11 +167,11 @@ func (e *Elsewhere) Unseen(ref model.ObjectRef) string {
 			mistake = mistake || similar(k.name, ref.Name) || !made && !o.borrowed && e.own.Root != "" &&
 				ref.Kind == model.KindGateway
 		case k.name == ref.Name:
-			mistake = mistake || !made && e.unplaced(k.namespace, ref.Namespace) == "" &&
+			mistake = mistake || !made && e.unplaced(k.namespace, ref.Namespace).Text == "" &&
 				!(o.borrowed && ref.Namespace == e.own.namespace)
 		}
 	}
-	why := e.makes(key{ref.Kind, ref.Namespace, ref.Name})
+	why := e.makes(key{ref.Kind, ref.Namespace, ref.Name}).Text
 	if !mistake {
 		why = cmp.Or(why, "it is not in the files")
 	}

@@ -17,6 +17,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/manifest/document"
+	"minato/internal/source/vendors"
 )
 
 // maxObjects limits the objects that are read, and the pods that are made for them.
@@ -41,6 +42,8 @@ type Set struct {
 	Skipped []string
 	// Routes are the objects that send requests to Services.
 	Routes Routes
+	// Vendors are the policies and routes of other APIs.
+	Vendors vendors.Input
 
 	namespace string
 	found     int // objects of any kind
@@ -53,7 +56,7 @@ type Set struct {
 	secrets   map[key]*object // the value is the Certificate that makes one; nil if it is in the files
 
 	writtenSecrets []*object
-	otherPolicies  map[string]key // one object of another policy API for each namespace; "" stands for all
+	unread         []*object // all custom resources that minato does not read
 }
 
 // Position is a place in a file.
@@ -94,8 +97,9 @@ type object struct {
 	path       string             // of the object in its document, such as "items[2]."
 	json       []byte
 	meta       metav1.ObjectMeta
-	typed      runtime.Object // nil for a custom resource that minato does not read
-	workload   *workload      // nil if it has no pod template
+	typed      runtime.Object  // nil for a custom resource that minato does not read
+	vendor     *vendors.Object // nil unless package vendors reads it
+	workload   *workload       // nil if it has no pod template
 	unknown    []unknownValue
 	rejected   bool // the API would not store it
 	borrowed   bool // from another root
@@ -185,4 +189,17 @@ func (s *Set) report(o *object, field, reason string, warning bool) {
 func (s *Set) reject(o *object, field, reason string) {
 	s.report(o, field, reason, false)
 	o.rejected = true
+}
+
+// LocateSetting returns the line of a setting of a pod. Only a literal block, or a file of its own, has the lines of
+// its value.
+func (s *Set) LocateSetting(pod model.ObjectName, at model.Setting) Position {
+	p := s.Locate("Pod", pod.Namespace, pod.Name, at.Field)
+	if at.ConfigMap != "" {
+		p = s.Locate("ConfigMap", pod.Namespace, at.ConfigMap, at.Field)
+	}
+	if p.File != "" && p.Line == 0 || strings.HasSuffix(strings.TrimRight(p.Text, "+- \r\n"), "|") {
+		p.Line += 1 + at.Line
+	}
+	return p
 }

@@ -29,7 +29,7 @@ func (e *Elsewhere) NearMatch(missing model.ObjectRef) string {
 	unnamed := func(m repository.Maker) bool { // such as the URL of a remote base
 		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), first)
 	}
-	if e.own.byKey[k] != nil || e.makes(k) != "" || e.maker(k.namespace, unnamed) != "" {
+	if e.own.byKey[k] != nil || e.makes(k).Text != "" || e.maker(k.namespace, unnamed).Text != "" {
 		return ""
 	}
 	for _, o := range e.own.objects {
@@ -37,10 +37,11 @@ func (e *Elsewhere) NearMatch(missing model.ObjectRef) string {
 			continue
 		}
 		same := o.namespace == k.namespace && filler.ReplaceAllString(o.name, "") == filler.ReplaceAllString(k.name, "")
-		near := same || o.name == k.name && e.unplaced(o.namespace, k.namespace) == "" &&
+		near := same || o.name == k.name && e.unplaced(o.namespace, k.namespace).Text == "" &&
 			!(o.borrowed && k.namespace == e.own.namespace) ||
 			o.namespace == k.namespace && k.kind == "Service" && e.own.Routes.To(o.namespace, o.name) == "" &&
-				(hasWords(k.name, o.name) || o.doc != nil && o.doc.Chart != nil && hasWords(o.name, k.name))
+				(hasWords(k.name, o.name) || strings.HasPrefix(o.name, k.name) && !hasWords(o.name, k.name) ||
+					o.doc != nil && o.doc.Chart != nil && hasWords(o.name, k.name))
 		if near && !slices.ContainsFunc(e.own.custom[k.namespace], func(c *object) bool {
 			return (hasWords(k.name, c.name) || hasWords(k.name, strings.ToLower(c.kind))) &&
 				!(same && database.MatchString(c.group()))

@@ -3,6 +3,7 @@ package manifest
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"regexp"
@@ -18,7 +19,6 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/kube"
 	"minato/internal/source/manifest/document"
 )
 
@@ -47,25 +47,12 @@ func (s *Set) readCustom(o *object) {
 			return
 		}
 	}
-	s.Routes.addCustom(o)
+	s.unread = append(s.unread, o)
 	s.reportPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.group())
 	isSetting := slices.ContainsFunc(settingSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
 	if !isSetting && o.name != "" { // without a name, it is the configuration file of a tool
 		s.custom[o.namespace] = append(s.custom[o.namespace], o)
-	}
-}
-
-// clusterWide matches the kinds of other policy APIs that have no namespace.
-var clusterWide = regexp.MustCompile(`Cluster|Global|Admin`)
-
-func (s *Set) noteOtherPolicy(o *object) {
-	switch {
-	case !strings.HasSuffix(o.kind, "Policy") || len(kube.OtherPoliciesAmong([]string{o.kind + "." + o.group()})) == 0:
-	case clusterWide.MatchString(o.kind):
-		s.otherPolicies[""] = key{kind: o.kind, name: o.name}
-	default:
-		s.otherPolicies[o.namespace] = o.key
 	}
 }
 
@@ -92,24 +79,24 @@ func (s *Set) service(namespace, name string) *corev1.Service {
 	return nil
 }
 
-// Pods says why the backends of a Service may exist although the files do not make them. It returns "" if the
+// Pods says why the backends of a Service may exist although the files do not make them. It is zero if the
 // files make them, or if their absence looks like a mistake.
-func (e *Elsewhere) Pods(namespace, name string) string {
+func (e *Elsewhere) Pods(namespace, name string) model.Finding {
 	svc := e.own.service(namespace, name)
 	if svc == nil {
-		return ""
+		return model.Finding{}
 	}
 	switch selected := e.own.selected(svc); {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
-		return ""
+		return model.Finding{}
 	case len(svc.Spec.Selector) == 0:
 		return e.endpoints(svc)
 	case len(selected) == 1 && selected[0].owner.doc == nil:
-		return "it selects the cluster's DNS, which is not in the files"
+		return mayExist("it selects the cluster's DNS, which is not in the files")
 	case len(selected) > 0:
-		return ""
+		return model.Finding{}
 	}
-	if why := cmp.Or(e.own.Unknown.mayBeSelected(svc), e.podsOf(svc)); why != "" {
+	if why := cmp.Or(e.own.Unknown.mayBeSelected(svc), e.podsOf(svc)); why.Text != "" {
 		return why
 	}
 	if others := e.own.matching(svc.Spec.Selector); len(others) > 0 { // the namespace is likely to be wrong
@@ -117,26 +104,26 @@ func (e *Elsewhere) Pods(namespace, name string) string {
 			e.unplaced(namespace, others[0].Namespace))
 	}
 	if rejected := e.rejectedWorkload(namespace); rejected != "" {
-		return rejected + " has an error, and may make its pods"
+		return mayExist("%s has an error, and may make its pods", rejected).Fixf("correct that error")
 	}
 	var near []label // the labels that alone keep a likely pod from being selected
 	for _, p := range e.own.ownPods(namespace) {
 		missing := p.missing(svc.Spec.Selector)
 		if len(missing) == 1 && p.hasMisspelled(missing[0]) {
-			return ""
+			return model.Finding{}
 		}
 		if len(missing) < len(svc.Spec.Selector) && e.mayLabel(p, missing) {
-			return fmt.Sprintf("%s may change the labels of pods, and may add %s while it runs", p.owner.key, missing[0].key)
+			return mayExist("%s may change the labels of pods, and may add %s while it runs", p.owner.key, missing[0].key)
 		}
 		if len(missing) == 1 && p.declares(svc.Spec.Ports) && !p.served {
-			return "" // it waits for just such a Service
+			return model.Finding{} // it waits for just such a Service
 		}
 		if len(missing) == 1 && (len(svc.Spec.Selector) > 1 || p.declares(svc.Spec.Ports)) {
 			near = append(near, missing[0])
 		}
 	}
 	if c := likeliest(e.own.custom[namespace], svc.Spec.Selector, near); c != nil {
-		return fmt.Sprintf("an operator may make its pods for %s", c.key)
+		return mayExist("an operator may make its pods for %s", c.key)
 	}
 	var values []string
 	for _, l := range near {
@@ -145,12 +132,12 @@ func (e *Elsewhere) Pods(namespace, name string) string {
 	switch {
 	case len(near) > 0:
 		return e.named(namespace, values...)
-	case e.in(namespace) != "":
+	case e.in(namespace).Text != "":
 		return cmp.Or(e.named(namespace, name), e.in(namespace))
 	case namespace == metav1.NamespaceSystem:
-		return "its pods may be those of the cluster itself"
+		return mayExist("its pods may be those of the cluster itself")
 	case len(e.own.ownPods(namespace))+len(e.own.custom[namespace]) == 0:
-		return "the files have no pods in namespace " + namespace
+		return mayExist("the files have no pods in namespace %s", namespace)
 	}
 	return e.creator(namespace, "its pods", "pods", "deployments", "statefulsets", "daemonsets")
 }
@@ -173,71 +160,115 @@ func likeliest(custom []*object, selector map[string]string, near []label) (best
 	return best
 }
 
-// Service says why a Service may exist although it is not in the files. It returns "" if it is in the files,
+// Service says why a Service may exist although it is not in the files. It is zero if it is in the files,
 // or if its absence looks like a mistake.
-func (e *Elsewhere) Service(namespace, name string) string {
-	if o := e.own.byKey[key{"Service", namespace, name}]; o != nil && o.rejected {
-		return "it has an error"
+func (e *Elsewhere) Service(namespace, name string) model.Finding {
+	return e.object(key{"Service", namespace, name}, cmp.Or(e.operator(namespace, name), e.in(namespace),
+		e.permitted(namespace, "it", "services")))
+}
+
+// object is Service for any kind. made is the reason that holds unless the name looks like a mistake.
+func (e *Elsewhere) object(missing key, made model.Finding) model.Finding {
+	if o := e.own.byKey[missing]; o != nil && o.rejected {
+		return mayExist("it has an error").Fixf("correct that error")
+	} else if o != nil && (o.doc != nil || o.typed != nil) {
+		return model.Finding{}
 	}
-	if e.own.Has("Service", namespace, name) {
-		return ""
-	}
-	missing := key{"Service", namespace, name}
-	if why := e.makes(missing); why != "" {
+	if why := e.makes(missing); why.Text != "" {
 		return why
 	}
-	others, misplaced := false, ""
-	made := cmp.Or(e.like(namespace, name), e.creator(namespace, "it", "services"))
-	for k, o := range e.own.byKey {
-		if k.kind == "Service" && (o.doc != nil || o.borrowed) && k.namespace == namespace && similar(k.name, name) {
-			return ""
-		}
-		if k.kind != "Service" || o.doc == nil {
+	others, alike, misplaced := false, false, ""
+	for _, o := range e.own.objects {
+		alike = alike || o.kind == missing.kind && (o.doc != nil || o.borrowed) && o.namespace == missing.namespace &&
+			similar(o.name, missing.name)
+		if o.kind != missing.kind || o.doc == nil {
 			continue
 		}
-		if k.name == name && (misplaced == "" || k.namespace < misplaced) {
-			misplaced = k.namespace
+		if o.name == missing.name && (misplaced == "" || o.namespace < misplaced) {
+			misplaced = o.namespace
 		}
-		others = others || k.namespace == namespace
+		others = others || o.namespace == missing.namespace
 	}
-	if misplaced != "" {
-		return cmp.Or(e.in(namespace), e.unplaced(namespace, misplaced))
+	switch {
+	case alike && misplaced != "":
+		return e.unplaced(missing.namespace, misplaced)
+	case alike:
+		return model.Finding{}
+	case misplaced != "":
+		return cmp.Or(e.operator(missing.namespace, missing.name), e.in(missing.namespace),
+			e.unplaced(missing.namespace, misplaced))
 	}
-	if !others && made == "" {
-		return "the files have no Services in namespace " + namespace
+	if made = cmp.Or(e.like(missing.namespace, missing.name), made); !others && made.Text == "" {
+		return mayExist("the files have no %ss in namespace %s", missing.kind, missing.namespace)
 	}
 	return made
 }
 
-func (e *Elsewhere) endpoints(svc *corev1.Service) string {
-	for _, o := range e.own.objects {
-		if o.namespace == svc.Namespace && (o.kind == "Endpoints" && o.name == svc.Name ||
-			o.kind == "EndpointSlice" && o.meta.Labels["kubernetes.io/service-name"] == svc.Name) {
-			return ""
+// operator names a custom resource whose Services may have a name. Operators build those from the resource's name, its
+// kind or its product, unless the resource has the name in a field.
+func (e *Elsewhere) operator(namespace, name string) model.Finding {
+	var found *object
+	for _, c := range e.own.custom[namespace] {
+		product := strings.ToLower(c.kind) + " " + c.group()
+		if hasWords(name, c.name) {
+			found = c
+			break
+		} else if found == nil && (c.mentions(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"),
+			func(word string) bool {
+				return len(word) > 3 && (strings.Contains(product, word) || hasWords(c.name, word))
+			})) {
+			found = c
 		}
+	}
+	if found == nil {
+		return model.Finding{}
+	}
+	return mayExist("an operator may make it for %s", found.key)
+}
+
+func (e *Elsewhere) endpoints(svc *corev1.Service) model.Finding {
+	var empty model.Finding
+	for _, o := range e.own.objects {
+		if o.namespace != svc.Namespace || (o.kind != "Endpoints" || o.name != svc.Name) &&
+			(o.kind != "EndpointSlice" || o.meta.Labels["kubernetes.io/service-name"] != svc.Name) {
+			continue
+		}
+		if written := document.Lenient[struct{ Endpoints, Subsets []json.RawMessage }](o.json); len(written.Endpoints)+
+			len(written.Subsets) > 0 {
+			return model.Finding{}
+		}
+		empty = mayExist("%s is empty, and a controller may fill it", o.key)
+	}
+	if empty.Text != "" {
+		return empty
 	}
 	for _, d := range e.root.Withheld {
 		if m := d.Head().Metadata; cmp.Or(m.Labels["kubernetes.io/service-name"], m.Name) == svc.Name {
-			return "Argo CD deploys its endpoints only with other settings than the default ones"
+			return mayExist("Argo CD deploys its endpoints only with other settings than the default ones")
 		}
 	}
 	return e.creator(svc.Namespace, "its endpoints", "endpoints", "endpointslices")
 }
 
 // creator names a custom resource or a workload of a namespace that may create one of the resources.
-func (e *Elsewhere) creator(namespace, what string, resources ...string) string {
-	if why := e.in(namespace); why != "" {
+func (e *Elsewhere) creator(namespace, what string, resources ...string) model.Finding {
+	if why := e.in(namespace); why.Text != "" {
 		return why
 	}
 	if custom := e.own.custom[namespace]; len(custom) > 0 {
-		return fmt.Sprintf("an operator may make %s for %s", what, custom[0].key)
+		return mayExist("an operator may make %s for %s", what, custom[0].key)
 	}
+	return e.permitted(namespace, what, resources...)
+}
+
+// permitted names a workload of a namespace whose role lets it create one of the resources.
+func (e *Elsewhere) permitted(namespace, what string, resources ...string) model.Finding {
 	for _, p := range e.own.ownPods(namespace) {
 		if e.own.rights.allow(p, []string{"create"}, resources...) {
-			return fmt.Sprintf("%s has the right to make %s", p.owner.key, what)
+			return mayExist("%s has the right to make %s", p.owner.key, what)
 		}
 	}
-	return ""
+	return model.Finding{}
 }
 
 // ownPods returns the pods of a namespace that are not made up.

@@ -156,7 +156,7 @@ func (s *Set) startPods(o *object, a *allocator) {
 		}
 		p.Status.PodIP = p.Status.PodIPs[0].IP
 		k, started := key{"Pod", p.Namespace, p.Name}, &pod{Pod: p, owner: o}
-		s.byKey[k] = &object{key: k, doc: o.doc, path: o.path + o.workload.path}
+		s.byKey[k] = &object{key: k, doc: o.doc, path: o.path + o.workload.path, meta: p.ObjectMeta}
 		s.pods[p.Namespace], s.Objects = append(s.pods[p.Namespace], started), append(s.Objects, p)
 		for k, v := range p.Labels {
 			s.byLabel[label{k, v}] = append(s.byLabel[label{k, v}], started)

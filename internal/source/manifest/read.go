@@ -19,21 +19,47 @@ type Input = repository.Input
 
 // Apart returns a Set for each root. A fault in a file is one of the Problems; those that belong to no root are in the
 // first Set. Apart returns an error only if it cannot read a path, or finds neither an object nor a Problem.
-func Apart(in Input) ([]*Set, error) { return read(in, (*repository.Repository).Apart) }
-
-// Together is like Apart, but each Set has as many roots as can be in one cluster.
-func Together(in Input) ([]*Set, error) { return read(in, (*repository.Repository).Together) }
-
-func read(in Input, clusters func(*repository.Repository) []*repository.Root) (all []*Set, err error) {
-	namespace := cmp.Or(in.Namespace, corev1.NamespaceDefault)
-	if len(validation.IsDNS1123Label(namespace)) > 0 {
-		return nil, fmt.Errorf("%q is not a valid name of a namespace", namespace)
-	}
-	r, err := repository.Read(in)
+func Apart(in Input) ([]*Set, error) {
+	r, err := open(in)
 	if err != nil {
 		return nil, err
 	}
-	for i, root := range clusters(r) {
+	return read(in, r, r.Apart())
+}
+
+// Together is like Apart, but each Set has as many roots as can be in one cluster.
+func Together(in Input) ([]*Set, error) {
+	r, err := open(in)
+	if err != nil {
+		return nil, err
+	}
+	return read(in, r, r.Together())
+}
+
+// Both returns Apart and Together, and renders the files once. The Sets are the same if no roots can be joined.
+func Both(in Input) (apart, together []*Set, err error) {
+	r, err := open(in)
+	if err != nil {
+		return nil, nil, err
+	}
+	joined := r.Together()
+	if apart, err = read(in, r, r.Apart()); err != nil || len(joined) == len(apart) && len(apart) <= 2 {
+		return apart, apart, err
+	}
+	together, err = read(in, r, joined)
+	return apart, together, err
+}
+
+func open(in Input) (*repository.Repository, error) {
+	if in.Namespace != "" && len(validation.IsDNS1123Label(in.Namespace)) > 0 {
+		return nil, fmt.Errorf("%q is not a valid name of a namespace", in.Namespace)
+	}
+	return repository.Read(in)
+}
+
+func read(in Input, r *repository.Repository, clusters []*repository.Root) (all []*Set, err error) {
+	namespace := cmp.Or(in.Namespace, corev1.NamespaceDefault)
+	for i, root := range clusters {
 		s := newSet(namespace)
 		if s.Root, s.Elsewhere.root = root.Name, root; i == 0 {
 			s.Skipped = r.Skipped
@@ -44,6 +70,7 @@ func read(in Input, clusters func(*repository.Repository) []*repository.Root) (a
 		}
 		all = append(all, s)
 	}
+	collectVendors(all)
 	var kinds []string
 	for _, s := range all {
 		kinds = append(kinds, s.UnknownKinds...)
@@ -63,7 +90,7 @@ func newSet(namespace string) *Set {
 	s := &Set{
 		namespace: namespace, byKey: map[key]*object{}, custom: map[string][]*object{},
 		pods: map[string][]*pod{}, byLabel: map[label][]*pod{}, Routes: Routes{map[key]key{}},
-		secrets: map[key]*object{}, otherPolicies: map[string]key{},
+		secrets: map[key]*object{},
 	}
 	s.Unknown = &Unknown{set: s, written: map[string]string{}}
 	s.Elsewhere = &Elsewhere{own: s, unseen: map[model.ObjectRef]string{}}
@@ -72,6 +99,10 @@ func newSet(namespace string) *Set {
 
 func (s *Set) readRoot(root *repository.Root) error {
 	s.addProblems(root.Problems...)
+	s.Elsewhere.rendered = slices.ContainsFunc(root.Documents, func(d *document.Document) bool {
+		_, run := d.Origin()
+		return run != ""
+	})
 	for _, d := range root.Documents {
 		if s.readDocument(d); s.found > maxObjects {
 			return fmt.Errorf("the manifests have more than the limit of %d objects", maxObjects)

@@ -1,15 +1,19 @@
 package manifest
 
 import (
-	"cmp"
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"minato/internal/source/manifest/document"
+	"minato/internal/model"
+	"minato/internal/source/manifest/repository"
 )
 
-// Routes knows which Services are the backends of Ingresses, of Gateway API routes, or of Traefik's IngressRoutes.
+// Routes knows which Services are the backends of Ingresses and of routes.
 type Routes struct{ byService map[key]key }
 
 // To names an object that has a Service as its backend. It returns "" if there is none.
@@ -31,25 +35,47 @@ func (r Routes) addIngress(ingress key, spec *networkingv1.IngressSpec) {
 	}
 }
 
-// ingressRoute has the backends of an IngressRoute, an IngressRouteTCP or an IngressRouteUDP.
-type ingressRoute struct {
-	Spec struct {
-		Routes []struct {
-			Services []struct {
-				Name      string `json:"name"`
-				Namespace string `json:"namespace"`
-			} `json:"services"`
-		} `json:"routes"`
-	} `json:"spec"`
-}
-
-func (r Routes) addCustom(o *object) {
-	if !strings.HasPrefix(o.kind, "IngressRoute") {
-		return
-	}
-	for _, route := range document.Lenient[ingressRoute](o.json).Spec.Routes {
-		for _, backend := range route.Services {
-			r.byService[key{"Service", cmp.Or(backend.Namespace, o.namespace), backend.Name}] = o.key
+// AddTraefik adds the backends of Traefik's routes.
+func (r Routes) AddTraefik(all []*model.TraefikRoute) {
+	for _, route := range all {
+		for _, b := range route.Backends {
+			r.byService[key{"Service", b.Service.Namespace, b.Service.Name}] = key{route.Ref.Kind, route.Ref.Namespace,
+				route.Ref.Name}
 		}
 	}
 }
+
+// hostWord matches the names with a stand-in in a field such as the rule of an IngressRoute.
+var hostWord = regexp.MustCompile(`[a-z0-9.-]*unknown-[a-z0-9.-]*`)
+
+// Routes says why an Ingress or a route for a host may exist although the files have none.
+func (e *Elsewhere) Routes(host string) model.Finding {
+	if host == "" {
+		return model.Finding{}
+	}
+	for _, o := range e.own.objects {
+		for _, value := range o.unknown {
+			mayBeHost := func(word string) bool { return word != host && e.own.Unknown.mayEqual(word, host) }
+			if strings.Contains(o.kind, "Ingress") || strings.HasSuffix(o.kind, "Route") {
+				if hostField.MatchString(value.field) && slices.ContainsFunc(hostWord.FindAllString(value.standIn, -1), mayBeHost) {
+					return mayBe(fmt.Sprint(o.key, " may have it"))
+				}
+			}
+		}
+	}
+	first, _, _ := strings.Cut(host, ".")
+	for _, o := range e.own.unread {
+		if bytes.Contains(o.json, []byte(host)) && !slices.Contains(describingKinds, o.kind) {
+			return mayExist("%s names the host, and minato does not read its kind", o.key)
+		}
+	}
+	return e.among(func(m repository.Maker) bool {
+		return bytes.Contains(m.Values, []byte(`"`+first+".")) || bytes.Contains(m.Values, []byte("`"+first+".")) ||
+			m.Release != "" && (hasWords(m.Release, first) || hasWords(first, m.Release))
+	})
+}
+
+var hostField = regexp.MustCompile(`\.(host|match|hostnames\.\d+)$`)
+
+// describingKinds name hosts, and route nothing.
+var describingKinds = []string{"Certificate", "DNSEndpoint", "Probe", "PrometheusRule"}

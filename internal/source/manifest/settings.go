@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/source/settings"
 )
 
 // PortUnknown says why the files do not show whether the pods of a Service listen at the target of one of its ports.
@@ -56,38 +57,21 @@ func (s *Set) imageDeclares(p *pod, port int32) bool {
 
 // listensAt reports whether settings look as if they opened a port, as in "--metrics-port 9090" or "addr: 0.0.0.0:80".
 // The port of another host does not count.
-func listensAt(settings []string, port int32) bool {
+func listensAt(texts []string, port int32) bool {
 	const before = `(?i)((port|listen)\w*["']?[\s:=]+["']?|(^|[\s="',]|0\.0\.0\.0|\[::\]|[*+)}]):)`
-	return slices.ContainsFunc(settings, regexp.MustCompile(fmt.Sprint(before, port, `\b`)).MatchString)
+	return slices.ContainsFunc(texts, regexp.MustCompile(fmt.Sprint(before, port, `\b`)).MatchString)
 }
 
 // settingsOf returns the command lines of a pod, its environment, and the ConfigMaps that it uses.
 func (s *Set) settingsOf(p *pod) (all []string) {
-	configMaps := map[string]bool{}
-	for _, c := range slices.Concat(p.Spec.Containers, p.Spec.InitContainers) {
-		all = append(all, strings.Join(slices.Concat(c.Command, c.Args), " "))
-		for _, e := range c.Env {
-			if all = append(all, e.Name+"="+e.Value); e.ValueFrom != nil && e.ValueFrom.ConfigMapKeyRef != nil {
-				configMaps[e.ValueFrom.ConfigMapKeyRef.Name] = true
-			}
-		}
-		for _, from := range c.EnvFrom {
-			if from.ConfigMapRef != nil {
-				configMaps[from.ConfigMapRef.Name] = true
-			}
-		}
-	}
-	for _, v := range p.Spec.Volumes {
-		if v.ConfigMap != nil {
-			configMaps[v.ConfigMap.Name] = true
-		}
-	}
-	for name := range configMaps {
+	configMap := func(name string) *corev1.ConfigMap {
 		if o := s.byKey[key{"ConfigMap", p.Namespace, name}]; o != nil && !o.rejected {
-			for k, v := range o.typed.(*corev1.ConfigMap).Data {
-				all = append(all, k+"="+v)
-			}
+			return o.typed.(*corev1.ConfigMap)
 		}
+		return nil
+	}
+	for _, v := range settings.Of(p.Pod, configMap) {
+		all = append(all, v.Name+"="+v.Text)
 	}
 	return all
 }

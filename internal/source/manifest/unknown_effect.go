@@ -18,6 +18,14 @@ func dependsOn(written string) string {
 	return "it depends on " + written + ": its value is not in the files"
 }
 
+// In says why an answer about a name is not known if the name has a variable; it is zero otherwise.
+func (u *Unknown) In(name string) model.Finding {
+	if written := u.Restore(name); written != name {
+		return mayBe("the files have the name " + written)
+	}
+	return model.Finding{}
+}
+
 // Decides says why a finding about a field of an object may be wrong with the real values. It returns "" if no variable
 // can change the finding. Missing pods and Services are not its concern: see Elsewhere.
 func (u *Unknown) Decides(about model.ObjectRef, field string, code model.Code, cause model.ObjectRef) string {
@@ -116,9 +124,9 @@ func (u *Unknown) mayEqual(a, b string) bool {
 }
 
 // mayBeSelected says why a Service may select a pod with the real values.
-func (u *Unknown) mayBeSelected(svc *corev1.Service) string {
+func (u *Unknown) mayBeSelected(svc *corev1.Service) model.Finding {
 	if len(u.written) == 0 {
-		return ""
+		return model.Finding{}
 	}
 	for _, o := range u.set.objects {
 		if o.workload == nil || o.doc == nil || !u.mayEqual(o.namespace, svc.Namespace) {
@@ -131,13 +139,13 @@ func (u *Unknown) mayBeSelected(svc *corev1.Service) string {
 			return mayBe(fmt.Sprint("they may be the pods of ", o.key))
 		}
 	}
-	return ""
+	return model.Finding{}
 }
 
 // mayExist says why an object of the files may have a name with the real values.
-func (u *Unknown) mayExist(k key) string {
+func (u *Unknown) mayExist(k key) model.Finding {
 	if len(u.written) == 0 {
-		return ""
+		return model.Finding{}
 	}
 	for _, o := range u.set.objects {
 		if o.kind == k.kind && o.doc != nil && o.key != k && u.mayEqual(o.namespace, k.namespace) &&
@@ -145,7 +153,9 @@ func (u *Unknown) mayExist(k key) string {
 			return mayBe(fmt.Sprint("it may be ", o.key))
 		}
 	}
-	return ""
+	return model.Finding{}
 }
 
-func mayBe(what string) string { return what + ": that depends on a value that is not in the files" }
+func mayBe(what string) model.Finding {
+	return mayExist("%s: that depends on a value that is not in the files", what)
+}

@@ -48,6 +48,7 @@ type Query struct {
 	Watch     bool   // status and flows: keep printing changes
 	Width     int    // explain and status: the columns of the client's terminal; 0 if it has none
 	Verbose   bool   // explain and status: show everything on a terminal too
+	Strict    bool   // explain: an answer that is not certain has its own exit code
 }
 
 // The output formats. Text is a table or plain lines.
@@ -205,7 +206,7 @@ func query(r *http.Request) Query {
 	width, _ := strconv.Atoi(v.Get("width")) // absent: 0
 	return Query{Node: v.Get("node"), From: v.Get("from"), Protocol: v.Get("protocol"), Namespace: v.Get("namespace"),
 		Output: cmp.Or(v.Get("output"), Text), Selector: v.Get("selector"), Watch: v.Get("watch") == "true",
-		Width: width, Verbose: v.Get("verbose") == "true"}
+		Width: width, Verbose: v.Get("verbose") == "true", Strict: v.Get("strict") == "true"}
 }
 
 // output writes the answer to a request, and returns the exit code of the command that asked.

@@ -124,7 +124,7 @@ const explain = oneAtATime(async () => {
   const asked = query(), got = await get("explain?" + asked);
   if (asked !== query()) return;
   answer = got.error === undefined ? got : null;
-  if (answer) showAnswer(answer, answer.verdict !== "delivered" ? "bad" : answer.doubtful ? "warn" : "good");
+  if (answer) showAnswer(answer, answer.doubtful ? "warn" : answer.verdict === "delivered" ? "good" : "bad");
   else showAnswer({ verdict: "cannot explain this", text: got.error }, "bad");
   draw();
 });

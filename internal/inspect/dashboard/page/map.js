@@ -21,7 +21,7 @@ export function drawMap(state, search, chosen) {
   note("basis", {
     reading: "Asking the nodes for their connections…",
     flows: "From flows: recent connections to Services.",
-    objects: "From the objects: the ways from outside. Connections between pods need minato's agents.",
+    objects: "From the objects: paths from outside, and the calls that workloads are configured to make.",
   }[map.basis]);
   $("legend-observed").hidden = map.basis !== "flows";
   note("map-problem", map.problem ? "Connections may be missing: " + map.problem : "");

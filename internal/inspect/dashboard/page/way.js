@@ -3,8 +3,8 @@ import { $, count, curve, el, fill, prose, say } from "./dom.js";
 
 // showAnswer shows an answer of the server. A message is an answer with only a verdict and a text.
 export function showAnswer(answer, kind = "quiet") {
-  const { verdict = "", doubtful, cause, cure, text = "", way = [], advice = [], notChecked = [] } = answer;
-  say("verdict", doubtful ? verdict + ", but doubtful" : verdict, kind);
+  const { verdict = "", doubtful, unknown, cause, cure, text = "", way = [], advice = [], notChecked = [] } = answer;
+  say("verdict", unknown ? "unknown: " + unknown : doubtful ? verdict + ", but doubtful" : verdict, kind);
   fill($("diagnosis"), [...remarks("cause", cause ? [cause] : []), ...remarks("fix", cure ? [cure] : [])]);
   $("diagnosis").dataset.kind = kind;
   fill($("way"), way.map(stepItem));

@@ -102,12 +102,13 @@ func (a Conditions) VendorListener(g *model.Gateway, l *model.Listener) bool {
 }
 
 // InvalidListener says why a listener serves nothing.
-func InvalidListener(g *model.Gateway, l *model.Listener) (why string, advice []string) {
+func (a Conditions) InvalidListener(g *model.Gateway, l *model.Listener) (why string, advice []string) {
 	c, _ := route.ListenerProblem(g, l)
 	switch c.Reason {
 	case "InvalidCertificateRef":
-		advice = []string{"name a Secret of type kubernetes.io/tls in tls.certificateRefs; if cert-manager makes it, " +
-			"`kubectl describe certificates -n " + l.Ref.Owner.Namespace + "` says what it waits for"}
+		advice = []string{"name a Secret of type kubernetes.io/tls in tls.certificateRefs" +
+			a.Kubectl("; if cert-manager makes it, `kubectl describe certificates -n %s` says what it waits for",
+				l.Ref.Owner.Namespace)}
 	case "RefNotPermitted":
 		advice = []string{fmt.Sprintf("create a ReferenceGrant in the namespace of the Secret, from the kind %s in "+
 			"namespace %s", l.Ref.Owner.Kind, l.Ref.Owner.Namespace)}

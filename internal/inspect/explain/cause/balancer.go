@@ -26,8 +26,8 @@ func (lb Balancers) Pending(s *model.Service) (why string, advice []string) {
 			return reports[0], reports[1:]
 		}
 	}
-	if problem := lb.allocationProblems()[s.Name]; problem != "" {
-		return problem, nil
+	if problem := lb.allocationProblems()[s.Name]; problem.Text != "" {
+		return problem.Text, slices.DeleteFunc([]string{problem.Fix}, func(fix string) bool { return fix == "" })
 	}
 	switch l := lb.Snapshot.LoadBalancing; {
 	case s.LoadBalancer.Class != "" && !l.Serves(s):
@@ -42,9 +42,9 @@ func (lb Balancers) Pending(s *model.Service) (why string, advice []string) {
 }
 
 // allocationProblems says why Services get no address from the pools.
-func (lb Balancers) allocationProblems() map[model.ServiceName]string {
+func (lb Balancers) allocationProblems() map[model.ServiceName]model.Finding {
 	if lb.problems == nil {
-		lb.problems = map[model.ServiceName]string{}
+		lb.problems = map[model.ServiceName]model.Finding{}
 		if p := ipam.Allocate(lb.Snapshot, nil); p != nil {
 			for _, d := range p.Decisions {
 				lb.problems[d.Service] = d.Problem
@@ -71,8 +71,8 @@ func (lb Balancers) Unreachable(s *model.Service, a *announce.Announcement) (why
 	case a.Node == "":
 		return lb.unannounced(s, a)
 	}
-	if cause, cure, _ := strings.Cut(lb.Nodes.Unannounced(a.Node, a.Addr), "; "); cause != "" {
-		return cause, []string{cure}, true
+	if reported := lb.Nodes.Unannounced(a.Node, a.Addr); reported != "" { // in the node's words, which include a fix
+		return reported, []string{"check the interfaces of " + a.Node + ", and those in the L2Advertisement"}, true
 	}
 	if cause != "" {
 		return cause, []string{cure}, false

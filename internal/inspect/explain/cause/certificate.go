@@ -12,7 +12,7 @@ import (
 )
 
 // Expired says so if a certificate is no longer valid; the cause is empty otherwise.
-func (c *Cluster) Expired(certificate *model.Certificate, which string) (d explain.Diagnosis) {
+func (c *Cluster) Expired(certificate *model.Certificate, which string) (d model.Finding) {
 	if c.Now.After(certificate.NotAfter) && !certificate.NotAfter.IsZero() {
 		return explain.Expired(which, certificate.NotAfter)
 	}
@@ -28,7 +28,7 @@ func IsAddress(host string) bool {
 // Certificate says why clients reject what the Ingress proxy shows for a host; the cause is empty if they may accept
 // it. t, byDefault and the Ingress with the rule may be nil.
 func (in Ingresses) Certificate(host string, t *table.TLS, byDefault *model.Certificate,
-	i *model.Ingress) (d explain.Diagnosis) {
+	i *model.Ingress) (d model.Finding) {
 	switch {
 	case t != nil && t.Certificate != nil && (t.Certificate.Covers(host) || IsAddress(host)):
 		return in.Expired(t.Certificate, "the certificate in Secret "+t.Secret)
@@ -37,50 +37,51 @@ func (in Ingresses) Certificate(host string, t *table.TLS, byDefault *model.Cert
 	case byDefault != nil && (byDefault.Covers(host) || IsAddress(host)):
 		return in.Expired(byDefault, "the default certificate")
 	case (t == nil || t.Secret == "") && passthroughCure(i) != "":
-		d = explain.Diagnosis{Cause: "TLS for " + host + " is not passed through to the backend", Cure: passthroughCure(i)}
+		d = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughCure(i)}
 	case t == nil:
-		d = explain.Diagnosis{Cause: "no Ingress has TLS for " + host,
-			Cure: "add " + host + " to spec.tls of the Ingress, with a Secret that has a certificate for it"}
+		d = model.Finding{Text: "no Ingress has TLS for " + host,
+			Fix: "add " + host + " to spec.tls of the Ingress, with a Secret that has a certificate for it"}
 		if i != nil && len(i.TLS) > 0 && len(i.TLS[0].Hosts) > 0 {
-			d.Cause = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", i.Name, explain.FirstOf(i.TLS[0].Hosts, ", "), host)
+			d.Text = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", i.Name, explain.FirstOf(i.TLS[0].Hosts, ", "), host)
 		}
 	case t.Secret == "":
-		d = explain.Diagnosis{Cause: fmt.Sprintf("spec.tls of %s names no Secret", t.Source),
-			Cure: "set secretName to a Secret with a certificate for " + host}
+		d = model.Finding{Text: fmt.Sprintf("spec.tls of %s names no Secret", t.Source),
+			Fix: "set secretName to a Secret with a certificate for " + host}
 		d = cmp.Or(in.splitEntry(t, host), d)
 	default:
 		d = in.unusableSecret(t, host)
 	}
-	d.Cause += ", so the proxy shows its default certificate"
+	d.Text += ", so the proxy shows its default certificate"
 	return d
 }
 
 // splitEntry recognizes an entry of spec.tls that a stray dash has cut into its hosts and its Secret.
-func (in Ingresses) splitEntry(t *table.TLS, host string) (d explain.Diagnosis) {
+func (in Ingresses) splitEntry(t *table.TLS, host string) (d model.Finding) {
 	i := in.Snapshot.Ingress(t.Source.ObjectName)
 	if i == nil {
 		return d
 	}
 	at := slices.IndexFunc(i.TLS, func(e model.IngressTLS) bool { return len(e.Hosts) == 0 && e.Secret != "" })
 	if at >= 0 {
-		d.Cause = fmt.Sprintf("spec.tls of %s has %s and Secret %s in two separate entries", t.Source, host,
+		d.Text = fmt.Sprintf("spec.tls of %s has %s and Secret %s in two separate entries", t.Source, host,
 			i.TLS[at].Secret)
-		d.Cure = "remove the stray dash, so that hosts and secretName are in one entry"
+		d.Fix = "remove the stray dash, so that hosts and secretName are in one entry"
 	}
 	return d
 }
 
-func wrongSecret(name string, c *model.Certificate, host string) explain.Diagnosis {
-	return explain.Diagnosis{
-		Cause: fmt.Sprintf("the certificate in Secret %s is for %s, not for %s", name, explain.SomeOf(c.Names), host),
-		Cure:  "put a certificate for " + host + " into that Secret"}
+func wrongSecret(name string, c *model.Certificate, host string) model.Finding {
+	return model.Finding{
+		Text: fmt.Sprintf("the certificate in Secret %s is for %s, not for %s", name, explain.SomeOf(c.Names), host),
+		Fix:  "put a certificate for " + host + " into that Secret"}
 }
 
 // unusableSecret says why the Secret that an Ingress names gives no certificate for a host.
-func (in Ingresses) unusableSecret(t *table.TLS, host string) explain.Diagnosis {
+func (in Ingresses) unusableSecret(t *table.TLS, host string) model.Finding {
 	name := explain.ObjectName(t.Secret)
-	d := explain.Diagnosis{Cause: fmt.Sprintf("Secret %s is missing, or has no usable certificate", name),
-		Cure: fmt.Sprintf("create Secret %s of type kubernetes.io/tls in namespace %s, that of the Ingress", name.Name,
+	d := model.Finding{Code: model.CertificateMissing,
+		Text: fmt.Sprintf("Secret %s is missing, or has no usable certificate", name),
+		Fix: fmt.Sprintf("create Secret %s of type kubernetes.io/tls in namespace %s, that of the Ingress", name.Name,
 			name.Namespace)}
 	if i := in.Snapshot.Ingress(t.Source.ObjectName); i != nil {
 		at := slices.IndexFunc(i.TLS, func(e model.IngressTLS) bool { return e.Secret == name.Name && e.Certificate != nil })

@@ -12,18 +12,22 @@ import (
 	"minato/internal/route"
 )
 
-// Cluster is a World with the plans of its components. It computes each plan at most once, so it serves one question.
+// Cluster is a World with the plans of its components. It computes each plan at most once, so it serves one snapshot.
 type Cluster struct {
 	*explain.World
-	// Brief leaves out the symptoms of pods, which would cost a request for each broken Service.
+	// Brief is for many questions at once. It leaves out what costs a request or a search for each of them, such as the
+	// symptoms of pods, and looks up no name outside the cluster.
 	Brief bool
 
-	announce *announce.Plan
-	plans    map[string]*route.Plan
-	children map[model.ObjectName][]*model.Route // the routes that ask for each Gateway
-	problems map[model.ServiceName]string
-	pods     map[netip.Addr]bool
-	compared int // pods whose labels were compared with a selector
+	announce  *announce.Plan
+	plans     map[string]*route.Plan
+	children  map[model.ObjectName][]*model.Route // the routes that ask for each Gateway
+	problems  map[model.ServiceName]model.Finding
+	addresses *addresses
+	backends  map[netip.Addr]*model.Backend
+	podsOf    map[*model.Service]selection
+	endpoints map[*model.Service]Endpoints
+	compared  int // objects that a search for similar ones has looked at
 }
 
 // New gives a World its defaults.
@@ -32,38 +36,50 @@ func New(w explain.World) *Cluster {
 	w.Nodes, w.Outside = cmp.Or[explain.Nodes](w.Nodes, explain.Unseen{}),
 		cmp.Or[explain.Outside](w.Outside, explain.Unseen{})
 	w.Workloads = cmp.Or[explain.Workloads](w.Workloads, explain.Unseen{})
-	return &Cluster{World: &w, plans: map[string]*route.Plan{}}
-}
-
-// podAddrs returns the addresses of all pods that are endpoints. Some networks give pods addresses that are not in the
-// ranges of the Node objects.
-func (c *Cluster) podAddrs() map[netip.Addr]bool {
-	if c.pods == nil {
-		c.pods = map[netip.Addr]bool{}
-		for s := range c.Snapshot.Services() {
-			for b := range s.AllBackends() {
-				if b.Target != "" {
-					c.pods[b.Addr.Addr()] = true
-				}
-			}
-		}
-		for n := range c.Snapshot.Nodes() {
-			for _, a := range n.Addrs {
-				delete(c.pods, a)
-			}
-		}
-	}
-	return c.pods
+	return &Cluster{World: &w, plans: map[string]*route.Plan{}, podsOf: map[*model.Service]selection{},
+		endpoints: map[*model.Service]Endpoints{}}
 }
 
 // Selected returns the pods that a Service selects, as far as they are known.
 func (c *Cluster) Selected(s *model.Service) []model.Pod {
-	if c.Pods == nil || s.Selector == "" {
-		return nil
-	}
-	pods, _ := c.Pods.Selected(s.Name.Namespace, s.Selector)
-	return pods
+	return c.selection(s).pods
 }
+
+// selection is the pods of a Service.
+type selection struct {
+	pods   []model.Pod
+	byName map[string]*model.Pod // by "namespace/name"
+	hidden bool                  // they cannot be read
+}
+
+// selection asks once for each Service. s may be nil.
+func (c *Cluster) selection(s *model.Service) selection {
+	found, asked := c.podsOf[s]
+	if asked || c.Pods == nil || s == nil || s.Selector == "" {
+		return found
+	}
+	pods, known := c.Pods.Selected(s.Name.Namespace, s.Selector)
+	found = selection{pods, make(map[string]*model.Pod, len(pods)), !known}
+	for i, p := range pods {
+		found.byName[p.Namespace+"/"+p.Name] = &pods[i]
+	}
+	c.podsOf[s] = found
+	return found
+}
+
+// SelectedPod returns the pod NAMESPACE/NAME if a Service selects it, and otherwise nil. s may be nil.
+func (c *Cluster) SelectedPod(s *model.Service, name string) *model.Pod {
+	return c.selection(s).byName[name]
+}
+
+// maxCompared limits the searches for similar objects, which would cost `explain --all` all objects for each mistake.
+const maxCompared = 200_000
+
+// Compares counts the objects that such a search looks at.
+func (c *Cluster) Compares(objects int) { c.compared += objects }
+
+// Exhausted reports whether further searches must be left out.
+func (c *Cluster) Exhausted() bool { return c.compared > maxCompared }
 
 // Announcements returns the plan that says which nodes announce each address.
 func (c *Cluster) Announcements() *announce.Plan {
@@ -87,7 +103,12 @@ func (c *Cluster) Routes(node string) *route.Plan {
 
 // OfPods reports whether an address lies in a pod range.
 func (c *Cluster) OfPods(a netip.Addr) bool {
-	return c.Foreign && c.podAddrs()[a] || model.Within(c.PodCIDRs, a) || c.NodeOfPods(a) != nil
+	if c.Foreign { // some networks give pods addresses that are not in the ranges of the Node objects
+		if b := c.BackendAt(a); b != nil && b.Target != "" && c.index().nodes[a] == nil {
+			return true
+		}
+	}
+	return model.Within(c.PodCIDRs, a) || c.NodeOfPods(a) != nil
 }
 
 // OutsideCluster reports whether an address belongs to neither a node nor a pod.

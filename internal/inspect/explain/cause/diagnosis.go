@@ -20,19 +20,20 @@ type diagnosis struct {
 	f         *model.Frontend // the advice is about the port of this frontend; nil: about all ports
 	endpoints Endpoints       // of s
 	r         *explain.Result // gets the advice
-	first     *explain.Diagnosis
+	first     *model.Finding
 }
 
 // Diagnose advises what to change if a Service has no backend for the port of f, or for any port if f is nil. It
 // returns the most likely cause.
-func (c *Cluster) Diagnose(s *model.Service, f *model.Frontend, e Endpoints, r *explain.Result) (d explain.Diagnosis) {
+func (c *Cluster) Diagnose(s *model.Service, f *model.Frontend, e Endpoints, r *explain.Result) (d model.Finding) {
 	diagnosis{c, s, f, e, r, &d}.run()
+	d.Code, d.Cause = model.NoEndpoints, explain.ServiceRef(s.Name)
 	return d
 }
 
 // blame records a cause, unless there is one already.
 func (d diagnosis) blame(cause, cure string) {
-	*d.first = cmp.Or(*d.first, explain.Diagnosis{Cause: cause, Cure: cure})
+	*d.first = cmp.Or(*d.first, model.Finding{Text: cause, Fix: cure})
 }
 
 // found is blame for a cause that is advice too, with its cure after a separator.
@@ -49,8 +50,8 @@ func (d diagnosis) hint(cause, cure string) {
 
 func (d diagnosis) run() {
 	if d.s.GatewayUID != "" { // minato writes its endpoints
-		d.r.Advise("`kubectl -n %s describe gateways` says whether the Gateway has a route and a ready proxy",
-			d.s.Name.Namespace)
+		d.r.Advise("%s", d.Kubectl("`kubectl -n %s describe gateways` says whether the Gateway has a route and a ready "+
+			"proxy", d.s.Name.Namespace))
 		return
 	}
 	all := slices.Collect(d.s.AllBackends())
@@ -141,9 +142,6 @@ func (d diagnosis) mismatched(advice mismatchAdvice, all []*model.Backend) {
 	}
 }
 
-// maxCompared limits the search for similar labels, which would cost `explain --all` all pods for each broken Service.
-const maxCompared = 100_000
-
 // withoutSelector says why a Service without a selector has no endpoints. If the Service has no EndpointSlice, it looks
 // for slices that were probably meant for it.
 func (d diagnosis) withoutSelector() {
@@ -171,7 +169,7 @@ func (d diagnosis) withoutSelector() {
 			}
 		}
 	}
-	if d.first.Cause == "" {
+	if d.first.Text == "" {
 		d.blame(fmt.Sprintf("Service %s has no selector, so nothing creates endpoints for it", d.s.Name),
 			"add a selector with the labels of its pods, or create an EndpointSlice for it")
 		d.r.Advise("it has no selector, so nothing creates endpoints for it; create an EndpointSlice with the label "+
@@ -215,17 +213,17 @@ func (d diagnosis) selector() {
 	}
 	unmatched := fmt.Sprintf("selector %s matches no pod", d.s.Selector)
 	const cure = "start its pods, or change the selector to their labels"
-	if d.compared > maxCompared {
+	if d.Exhausted() {
 		d.hint(unmatched, cure)
 		return
 	}
 	pods := d.Pods.In(d.s.Name.Namespace)
-	d.compared += len(pods)
+	d.Compares(len(pods))
 	near := nearMisses(d.s.Selector, pods)
 	if len(near) == 0 {
 		d.blame(unmatched+", and none has similar labels", cure)
-		d.r.Advise("selector %s matches no pod, and none is similar: `kubectl -n %s get pods --show-labels` lists them",
-			d.s.Selector, d.s.Name.Namespace)
+		d.r.Advise("selector %s matches no pod, and none is similar%s", d.s.Selector,
+			d.Kubectl(": `kubectl -n %s get pods --show-labels` lists them", d.s.Name.Namespace))
 		return
 	}
 	d.found(unmatched+"; "+strings.Join(near, ", "), ": ", "change the selector, or the labels")

@@ -14,7 +14,13 @@ type Endpoints map[*model.Backend]string
 // EndpointsOf returns the endpoints of a Service. It notes EndpointSlices that cannot be used, and those that no
 // controller keeps up to date.
 func (c *Cluster) EndpointsOf(s *model.Service, r *explain.Result) Endpoints {
-	all := Endpoints{}
+	all := c.endpoints[s]
+	if all != nil {
+		return all
+	}
+	if all = (Endpoints{}); c.Brief { // only the first question gets the notes
+		c.endpoints[s] = all
+	}
 	for _, sl := range s.Slices {
 		for i := range sl.Backends {
 			all[&sl.Backends[i]] = sl.Name

@@ -92,17 +92,33 @@ func (in Ingresses) OfOneClass(to explain.Destination) *model.Snapshot {
 // MissingBackend advises on a Service that an Ingress names, and that does not exist. port has the number or
 // the name of its port.
 func (in Ingresses) MissingBackend(name model.ServiceName, port model.Port) (advice []string) {
-	for namespace := range in.Snapshot.Namespaces() {
-		if in.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: name.Name}) != nil {
-			return []string{fmt.Sprintf("Service %s is in namespace %s, but an Ingress can use only Services of its own "+
-				"namespace: move the Ingress", name.Name, namespace)}
+	if namespace := in.NamespaceWith(name.Name); namespace != "" {
+		return []string{fmt.Sprintf("Service %s is in namespace %s, but an Ingress can use only Services of its own "+
+			"namespace: move the Ingress", name.Name, namespace)}
+	}
+	if similar := in.SimilarBackend(name, port); similar != "" {
+		return []string{similar}
+	}
+	return nil
+}
+
+// NamespaceWith returns the first namespace that has a Service of a name; empty if there is none.
+func (c *Cluster) NamespaceWith(service string) string {
+	for namespace := range c.Snapshot.Namespaces() {
+		if c.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: service}) != nil {
+			return namespace
 		}
 	}
+	return ""
+}
+
+// SimilarBackend advises on the Services that may be meant in place of a missing one; empty if there is none.
+func (in Ingresses) SimilarBackend(name model.ServiceName, port model.Port) string {
 	var longer, withPort []string
 	isMeant := func(p model.Port) bool { return p.Port == port.Port || port.Name != "" && p.Name == port.Name }
 	for s := range in.Snapshot.ServicesIn(name.Namespace) {
 		if typo.Similar(s.Name.Name, name.Name) {
-			return []string{fmt.Sprintf("did you mean Service %s?", s.Name.Name)}
+			return fmt.Sprintf("did you mean Service %s?", s.Name.Name)
 		} else if typo.Extends(s.Name.Name, name.Name) || typo.Extends(name.Name, s.Name.Name) {
 			if longer = append(longer, s.Name.Name); slices.ContainsFunc(s.Ports, isMeant) {
 				withPort = append(withPort, s.Name.Name)
@@ -112,11 +128,10 @@ func (in Ingresses) MissingBackend(name model.ServiceName, port model.Port) (adv
 	if len(withPort) > 0 {
 		longer = withPort
 	}
-	if len(longer) > 0 {
-		advice = append(advice, fmt.Sprintf("name Service %s in the Ingress, or create Service %s",
-			explain.FirstOf(longer, " or "), name.Name))
+	if len(longer) == 0 {
+		return ""
 	}
-	return advice
+	return fmt.Sprintf("name Service %s as the backend, or create Service %s", explain.FirstOf(longer, " or "), name.Name)
 }
 
 // AsksPassthrough reports whether an Ingress has the annotation ssl-passthrough, even if that has no effect.
@@ -225,19 +240,19 @@ func (in Ingresses) ClassesWith(to explain.Destination) (all []string) {
 }
 
 // Unrouted says why no rule takes a request. The cause is empty if the outcome says all that is known.
-func (in Ingresses) Unrouted(plan *route.Plan, e route.Explanation, u *url.URL) (d explain.Diagnosis) {
+func (in Ingresses) Unrouted(plan *route.Plan, e route.Explanation, u *url.URL) (d model.Finding) {
 	var hosts, paths []string
 	name := table.Hostname(u.Host)
 	used := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)
 	if used == nil {
 		for _, h := range plan.Hosts() {
 			if hosts = append(hosts, h.Name); typo.Similar(h.Name, name) {
-				return explain.Diagnosis{Cure: fmt.Sprintf("did you mean the host %s?", h.Name)}
+				return model.Finding{Fix: fmt.Sprintf("did you mean the host %s?", h.Name)}
 			}
 		}
-		if d.Cure = "add a rule for host " + name + " to an Ingress"; IsAddress(name) {
-			d.Cure = "add a rule without a host to an Ingress"
-			d.Cause = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
+		if d.Fix = "add a rule for host " + name + " to an Ingress"; IsAddress(name) {
+			d.Fix = "add a rule without a host to an Ingress"
+			d.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
 		}
 		if len(hosts) > 0 {
 			labels := strings.Split(name, ".")
@@ -245,7 +260,7 @@ func (in Ingresses) Unrouted(plan *route.Plan, e route.Explanation, u *url.URL) 
 				return len(slices.DeleteFunc(strings.Split(host, "."), func(l string) bool { return !slices.Contains(labels, l) }))
 			}
 			slices.SortStableFunc(hosts, func(a, b string) int { return shared(b) - shared(a) })
-			d.Cure = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.FirstOf(hosts, ", "), d.Cure)
+			d.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.FirstOf(hosts, ", "), d.Fix)
 		}
 		return d
 	}
@@ -255,12 +270,12 @@ func (in Ingresses) Unrouted(plan *route.Plan, e route.Explanation, u *url.URL) 
 		}
 	}
 	if len(paths) > 0 && e.NotFound {
-		d.Cause = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
+		d.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
 			explain.FirstOf(paths, ", "))
-		d.Cure = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
+		d.Fix = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
 		if slices.ContainsFunc(used.AllRules(), func(r *table.Rule) bool { return len(r.Rewrite) > 0 }) {
-			d.Cause += ", with a rewrite, so the program's own links and redirects lack the prefix"
-			d.Cure = "give the program that prefix as its base path and remove the rewrite, or " + d.Cure
+			d.Text += ", with a rewrite, so the program's own links and redirects lack the prefix"
+			d.Fix = "give the program that prefix as its base path and remove the rewrite, or " + d.Fix
 		}
 	}
 	return d

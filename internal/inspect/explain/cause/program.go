@@ -177,6 +177,17 @@ func (l *Listening) BeyondSockets() bool {
 	return !l.First.Local && (l.served != "" || l.Service != nil && l.Service.Selector != "" && len(l.Wrong) < l.Pods)
 }
 
+// Code is the kind of the Problem.
+func (l *Listening) Code() model.Code {
+	switch {
+	case l.First.Undeclared:
+		return model.PortUndeclared
+	case l.First.Unprobed:
+		return model.PortUnprobed
+	}
+	return model.PortClosed
+}
+
 // Problem words what is wrong with the pods.
 func (l *Listening) Problem() string {
 	who, why := "pod "+l.Wrong[0].Namespace+"/"+l.Wrong[0].Name, cmp.Or(l.First.Absent, l.First.doubt)
@@ -237,17 +248,12 @@ func (l *Listening) Advice() string {
 
 // PodsOf returns a function that finds pods by "namespace/name". It asks for those of a Service at once; s may be nil.
 func (c *Cluster) PodsOf(s *model.Service) func(name string) (model.Pod, bool) {
-	selected, known, asked := map[string]model.Pod{}, true, 0
-	if c.Pods != nil && s != nil && s.Selector != "" {
-		var pods []model.Pod
-		pods, known = c.Pods.Selected(s.Name.Namespace, s.Selector)
-		for _, p := range pods {
-			selected[p.Namespace+"/"+p.Name] = p
-		}
-	}
+	selected, asked := c.selection(s), 0
 	return func(name string) (model.Pod, bool) {
-		if p, ok := selected[name]; ok || name == "" || c.Pods == nil || !known || asked == explain.MaxEndpoints {
-			return p, ok
+		if p := selected.byName[name]; p != nil {
+			return *p, true
+		} else if name == "" || c.Pods == nil || selected.hidden || asked == explain.MaxEndpoints {
+			return model.Pod{}, false
 		}
 		asked++
 		n := explain.ObjectName(name)

@@ -19,7 +19,7 @@ type expectation struct {
 
 // Mismatch says so if a backend's port expects another protocol than a hop sends; the cause is empty otherwise. s and
 // p may be nil.
-func Mismatch(h explain.Hop, s *model.Service, p *model.Pod, port uint16) (d explain.Diagnosis, certain bool) {
+func Mismatch(h explain.Hop, s *model.Service, p *model.Pod, port uint16) (d model.Finding, certain bool) {
 	ports := portsTo(s, port)
 	all, usual := slices.Concat(ofProgram(p, port), declared(ports)), byConvention(ports, p, port)
 	if len(all) == 0 || all[0].wire != explain.H2C { // a number or a name does not tell HTTP from gRPC

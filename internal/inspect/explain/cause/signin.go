@@ -1,18 +1,18 @@
 package cause
 
 import (
-	"fmt"
 	"net/url"
 	"strings"
 
 	"minato/internal/inspect/explain"
+	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/route/table"
 )
 
 // SignInLoop says so if a rule sends clients to a page for signing in, whose own rule sends them to that page again.
 // That is no certain failure, since the server of auth-url may let everybody see the page.
-func SignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d explain.Diagnosis) {
+func SignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d model.Finding) {
 	page := signInPage(rule, asked)
 	if page == nil {
 		return d
@@ -22,9 +22,9 @@ func SignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d explain.D
 		return d
 	}
 	if next := signInPage(e.Rule, page); next != nil && next.Host == page.Host && next.Path == page.Path {
-		d.Cause = fmt.Sprintf("auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
+		d = model.RedirectLoop.Findingf("auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
 			"that page to itself", explain.Short(page.String()), e.Rule.Source)
-		d.Cure = "serve the sign-in page by an Ingress of its own, without auth-url and auth-signin"
+		d.Fix = "serve the sign-in page by an Ingress of its own, without auth-url and auth-signin"
 	}
 	return d
 }

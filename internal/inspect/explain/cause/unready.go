@@ -21,8 +21,8 @@ func (d diagnosis) troubles(pods []model.Pod) {
 		cause, cure := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.Trouble), ""
 		if !d.Brief && len(seen) == 2 {
 			symptoms = d.Workloads.Symptoms(&p)
-			if probe := d.probeMistake(&p); probe.Cause != "" {
-				symptoms, cure = append([]string{probe.Cause}, symptoms...), probe.Cure
+			if probe := d.probeMistake(&p); probe.Text != "" {
+				symptoms, cure = append([]string{probe.Text}, symptoms...), probe.Fix
 			}
 		}
 		switch {
@@ -42,22 +42,22 @@ func (d diagnosis) troubles(pods []model.Pod) {
 
 // probeMistake compares the probe that a pod does not pass with the sockets of the pod. The cause is empty if they
 // agree, or cannot be read.
-func (c *Cluster) probeMistake(p *model.Pod) explain.Diagnosis {
+func (c *Cluster) probeMistake(p *model.Pod) model.Finding {
 	if p.Unpassed.Port == 0 {
-		return explain.Diagnosis{}
+		return model.Finding{}
 	}
 	program := c.ProgramAt(p, netip.AddrPortFrom(p.Addr, p.Unpassed.Port), model.TCP)
-	d := explain.Diagnosis{Cause: program.Absent}
+	d := model.Finding{Text: program.Absent}
 	switch ports := program.otherPorts(); {
 	case program.Local:
-		d.Cure = listenEverywhere
+		d.Fix = listenEverywhere
 	case len(ports) == 1:
-		d.Cure = fmt.Sprintf("change the port of the probe to %d, or let the program listen at port %d", ports[0],
+		d.Fix = fmt.Sprintf("change the port of the probe to %d, or let the program listen at port %d", ports[0],
 			p.Unpassed.Port)
 	case len(ports) > 1:
-		d.Cure = "change the port of the probe to one at which the program listens"
+		d.Fix = "change the port of the probe to one at which the program listens"
 	case p.Crashed == "":
-		d.Cure = fmt.Sprintf("run `kubectl -n %s logs %s` to see why the program does not listen", p.Namespace, p.Name)
+		d.Fix = fmt.Sprintf("run `kubectl -n %s logs %s` to see why the program does not listen", p.Namespace, p.Name)
 	}
 	return d
 }

@@ -15,10 +15,11 @@ import (
 // checker collects the findings.
 type checker struct {
 	*cause.Cluster
-	report Report
-	broken map[model.ServiceName]string // why a Service has no backend at all
-	listed map[string]bool              // the lines of report.NotChecked
-	fronts map[string]bool              // whether a namespace has the Service of an Ingress controller
+	report   Report
+	broken   map[model.ServiceName]string // why a Service has no backend at all
+	reported map[model.VendorProblem]bool
+	listed   map[string]bool // the lines of report.NotChecked
+	fronts   map[string]bool // whether a namespace has the Service of an Ingress controller
 
 	policies *policy.Facts // nil if pods are not known
 }
@@ -28,10 +29,11 @@ type checker struct {
 func Run(w explain.World, namespace string) Report {
 	c := &checker{Cluster: cause.New(w), report: Report{Namespace: namespace, Findings: []Finding{}},
 		broken: map[model.ServiceName]string{},
-		listed: map[string]bool{}, fronts: map[string]bool{}}
+		listed: map[string]bool{}, fronts: map[string]bool{}, reported: map[model.VendorProblem]bool{}}
 	if c.Brief = true; c.Pods != nil {
 		c.policies = policy.NewFacts(c.Cluster)
 		c.networkPolicies(namespace)
+		c.vendorPolicies(namespace)
 	}
 	all, services := w.Snapshot.Services(), newServiceCheck(c)
 	if namespace != "" {
@@ -48,6 +50,7 @@ func Run(w explain.World, namespace string) Report {
 		}
 	}
 	gatewayCheck{c}.gatewayAPI(namespace)
+	c.traefikRoutes(namespace)
 	if _, seen := c.Nodes.SeesSockets(); !seen && c.report.Services > 0 {
 		c.unchecked("whether programs listen at the ports that pods declare")
 	}
@@ -67,6 +70,9 @@ func (c *checker) found(code model.Code, severity Severity, kind string, name mo
 	}
 	*all = append(*all, Finding{Code: code, Severity: severity, Kind: kind, Namespace: name.Namespace, Name: name.Name,
 		Field: field, Reason: model.FormatText("%s", reason), Advice: advice})
+	if kind == "Service" {
+		(*all)[len(*all)-1].Cause = explain.ServiceRef(name)
+	}
 	return &(*all)[len(*all)-1]
 }
 

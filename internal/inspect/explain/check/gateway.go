@@ -87,7 +87,7 @@ func (c gatewayCheck) listeners(g *model.Gateway, all []*model.Listener) {
 		case a.VendorListener(g, l):
 			c.unchecked(fmt.Sprintf("%s, whose protocol %s only its controller knows", l.Ref, l.Protocol))
 		case !l.Valid:
-			why, advice := cause.InvalidListener(g, l)
+			why, advice := a.InvalidListener(g, l)
 			c.found(model.ListenerInvalid, Broken, owner.Kind, owner.ObjectName, field, why, advice...)
 		case a.Quotes(g):
 			for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
@@ -137,7 +137,7 @@ func (c gatewayCheck) listenersElsewhere(r *model.Route) {
 		all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
 			func(l *model.Listener) bool { return !route.AttachedTo(r, l.Ref) })
 		if len(all) > 0 && !slices.ContainsFunc(all, func(l *model.Listener) bool { return l.Valid }) {
-			why, advice := cause.InvalidListener(g, all[0])
+			why, advice := c.Conditions().InvalidListener(g, all[0])
 			c.found(model.ListenerInvalid, Broken, r.Ref.Kind, r.Ref.ObjectName, fmt.Sprintf("spec.parentRefs[%d]", i), why,
 				advice...)
 		}
@@ -179,8 +179,8 @@ func (c gatewayCheck) rule(r *model.Route, index int, own bool) {
 		found(model.RuleInvalid, Doubtful, field, fmt.Sprintf("rules[%d] has neither a backend nor a redirect", index))
 	}
 	for i, m := range rule.Matches {
-		if d, _ := cause.LiteralPattern(r.Ref, m.Path, m.Type); d.Cause != "" && r.Ref.Kind == model.KindHTTPRoute {
-			found(model.PathLiteral, Doubtful, fmt.Sprintf("%s.matches[%d].path", field, i), d.Cause, d.Cure)
+		if d, _ := cause.LiteralPattern(r.Ref, m.Path, m.Type); d.Text != "" && r.Ref.Kind == model.KindHTTPRoute {
+			found(model.PathLiteral, Doubtful, fmt.Sprintf("%s.matches[%d].path", field, i), d.Text, d.Fix)
 		}
 	}
 	for i, b := range rule.Backends {

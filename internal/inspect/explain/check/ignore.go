@@ -14,9 +14,18 @@ import (
 const IgnoreAnnotation = "minato.io/ignore"
 
 // IgnoreAnnotated sets aside the findings whose objects accept them. annotation returns an object's IgnoreAnnotation.
+// The pod and the ConfigMap of a call can accept its finding too.
 func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 	r.ignore(func(f Finding) bool {
-		codes := strings.FieldsFunc(annotation(f.Object()), func(c rune) bool { return c == ',' || c <= ' ' })
+		written := annotation(f.Object())
+		if c := f.Call; c != nil {
+			written += "," + annotation(model.ObjectRef{Kind: "Pod", ObjectName: c.Pod})
+			if c.ConfigMap != "" {
+				written += "," + annotation(model.ObjectRef{Kind: "ConfigMap",
+					ObjectName: model.ObjectName{Namespace: c.Namespace, Name: c.ConfigMap}})
+			}
+		}
+		codes := strings.FieldsFunc(written, func(c rune) bool { return c == ',' || c <= ' ' })
 		return slices.ContainsFunc(codes, func(code string) bool { return strings.EqualFold(code, string(f.Code)) })
 	})
 }

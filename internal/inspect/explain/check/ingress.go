@@ -52,9 +52,9 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 			c.found(model.CertificateMissing, Doubtful, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k),
 				fmt.Sprintf("Secret %s has no certificate, so clients get the default one", t.Secret))
 		} else if !c.Foreign && i.Served && !i.Passthrough && t.Certificate != nil {
-			if d := c.Expired(t.Certificate, "the certificate in Secret "+t.Secret); d.Cause != "" {
-				c.found(model.CertificateExpired, Broken, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k), d.Cause,
-					d.Cure)
+			if d := c.Expired(t.Certificate, "the certificate in Secret "+t.Secret); d.Text != "" {
+				c.found(model.CertificateExpired, Broken, "Ingress", i.Name, fmt.Sprintf("spec.tls[%d].secretName", k), d.Text,
+					d.Fix)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 func (c ingressCheck) literalPath(i *model.Ingress, rule model.IngressRule, path model.IngressPath, field string) {
 	ref := model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}
 	d, _ := cause.LiteralPattern(ref, path.Path, path.Type)
-	if _, likely := c.Ingresses().LikeNginx(i); d.Cause == "" || !likely || !i.Served || rule.Alias {
+	if _, likely := c.Ingresses().LikeNginx(i); d.Text == "" || !likely || !i.Served || rule.Alias {
 		return
 	}
 	literal := func(r *table.Rule) bool {
@@ -72,7 +72,7 @@ func (c ingressCheck) literalPath(i *model.Ingress, rule model.IngressRule, path
 	}
 	h := c.Routes("").At(i.OwnAddress).Port(route.IngressPort(false)).Host(rule.Host)
 	if h != nil && slices.ContainsFunc(h.AllRules(), literal) {
-		c.found(model.PathLiteral, Doubtful, "Ingress", i.Name, field, d.Cause, d.Cure)
+		c.found(model.PathLiteral, Doubtful, "Ingress", i.Name, field, d.Text, d.Fix)
 	}
 }
 
@@ -89,7 +89,7 @@ func (c *checker) backendProtocol(by model.ObjectRef, field string, h explain.Ho
 		sure := h
 		sure.Unsure = false
 		if d, certain := cause.Mismatch(sure, s, pod, b.Addr.Port()); certain {
-			c.found(model.BackendProtocol, severityOf(!h.Unsure), by.Kind, by.ObjectName, field, d.Cause, d.Cure)
+			c.found(model.BackendProtocol, severityOf(!h.Unsure), by.Kind, by.ObjectName, field, d.Text, d.Fix)
 		}
 		return
 	}

@@ -16,19 +16,21 @@ func (c *checker) outage(at model.ObjectRef, field string, o policy.Outage) {
 	if o.Code == "" {
 		return
 	}
-	if !c.Enforced {
-		o.Cause += " (in a cluster that enforces NetworkPolicies; this one does not)"
+	if other, ok := c.policies.MayAllow(at.Namespace); ok && o.Code.Row().ChangedBy&model.MorePolicies != 0 {
+		c.unchecked(fmt.Sprintf("%s: %s: %s may allow it", at, o.Text, other))
+		return
 	}
-	c.found(o.Code, severityOf(o.Certain && c.Enforced && c.Engine != nil), at.Kind, at.ObjectName, field, o.Cause, o.Cure)
+	if !c.Enforced {
+		o.Text += " (in a cluster that enforces NetworkPolicies; this one does not)"
+	}
+	c.found(o.Code, severityOf(o.Certain && c.Enforced && c.Engine != nil), at.Kind, at.ObjectName, field, o.Text,
+		o.Fix).Cause = cmp.Or(o.Cause, at)
 }
 
 // closedPort reports a port of a Service that NetworkPolicies close to the clients that it is meant for.
 func (c *checker) closedPort(s *model.Service, index int) {
 	if c.policies == nil {
 		return
-	}
-	if len(c.OtherPolicies) > 0 {
-		c.unchecked("other policy APIs: " + strings.Join(c.OtherPolicies, ", "))
 	}
 	p := c.policies.Port(s, s.Ports[index])
 	c.outage(model.ObjectRef{Kind: "Service", ObjectName: s.Name}, fmt.Sprintf("spec.ports[%d]", index),
@@ -57,7 +59,9 @@ func (c *checker) mayHaveProxy(by model.ObjectRef, namespace string) bool {
 		return true
 	}
 	if _, known := c.fronts[namespace]; !known {
-		c.fronts[namespace] = slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesIn(namespace)), c.Ingresses().IsFront)
+		traefik, _ := c.Pods.Selected(namespace, model.TraefikSelector)
+		c.fronts[namespace] = len(traefik) > 0 || strings.Contains(namespace, "traefik") ||
+			slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesIn(namespace)), c.Ingresses().IsFront)
 	}
 	return c.fronts[namespace]
 }
@@ -72,15 +76,18 @@ func (c *checker) networkPolicies(namespace string) {
 		for _, p := range c.Pods.NetworkPolicies("") {
 			used[p.Namespace] = true
 		}
+		for namespace := range c.Vendors.Policies {
+			used[namespace] = true
+		}
+		delete(used, "")
 		all = slices.Sorted(maps.Keys(used))
 	}
 	for _, namespace := range all {
 		for _, m := range c.policies.Mistakes(namespace) {
 			if m.Code == "" {
-				c.unchecked(m.Cause)
+				c.unchecked(m.Text)
 			}
-			c.outage(model.ObjectRef{Kind: "NetworkPolicy", ObjectName: model.ObjectName{Namespace: namespace, Name: m.Policy}},
-				m.Field, m.Outage)
+			c.outage(m.Policy, m.Field, m.Outage)
 		}
 	}
 }

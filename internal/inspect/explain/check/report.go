@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/inspect/explain"
 	"minato/internal/model"
 )
 
@@ -38,10 +39,39 @@ type Finding struct {
 	File      string     `json:"file,omitempty"`     // of Position, with slashes; empty for stdin
 	Line      int        `json:"line,omitempty"`
 	Roots     []string   `json:"roots,omitempty"` // the kustomizations, or the roots of Flux or Argo CD, that have it
-	Reason    string     `json:"reason"`
-	Advice    []string   `json:"advice,omitempty"`
+	// Setting is the variable, the file or the command that has an address. Only the findings about calls have one.
+	Setting string   `json:"setting,omitempty"`
+	Reason  string   `json:"reason"`
+	Advice  []string `json:"advice,omitempty"`
 
 	Cause model.ObjectRef `json:"-"` // such as the missing Service; may be zero
+	Call  *Call           `json:"-"` // that has the Setting
+}
+
+// Call is an address that a workload is configured to call, with the verdict for a connection to it.
+type Call struct {
+	Kind      string          `json:"kind"` // of the workload
+	Namespace string          `json:"namespace"`
+	Name      string          `json:"name"`
+	To        string          `json:"to"` // the scheme, the host and the port, as far as they are known
+	Setting   string          `json:"setting"`
+	ConfigMap string          `json:"configMap,omitempty"` // that has the setting
+	Position  string          `json:"position,omitempty"`
+	Service   string          `json:"service,omitempty"` // as "namespace/name"
+	Verdict   explain.Verdict `json:"verdict"`
+	Certain   bool            `json:"certain"`
+	Code      model.Code      `json:"code,omitempty"`
+	Cause     string          `json:"cause,omitempty"` // of the failure, or else the doubt
+
+	Pod     model.ObjectName `json:"-"` // that stands for the workload
+	At      model.Setting    `json:"-"`
+	Address string           `json:"-"` // To, as explain.Query has it
+	Port    uint16           `json:"-"` // of To; 0 if it is not known
+}
+
+// Workload returns the object that makes the call.
+func (c *Call) Workload() model.ObjectRef {
+	return model.ObjectRef{Kind: c.Kind, ObjectName: model.ObjectName{Namespace: c.Namespace, Name: c.Name}}
 }
 
 // Object returns the object that the finding is about.
@@ -67,6 +97,8 @@ type Report struct {
 	NotChecked []string  `json:"notChecked,omitempty"`
 	Errors     []string  `json:"errors,omitempty"`  // about objects that could not be read
 	Invalid    []Finding `json:"invalid,omitempty"` // those of the Errors that are about manifests
+
+	Calls []*Call `json:"calls,omitempty"`
 
 	Ignored          []Finding `json:"ignored,omitempty"` // they leave the exit code alone
 	UnusedExceptions []string  `json:"unusedIgnores,omitempty"`
@@ -103,7 +135,7 @@ func (r *Report) Include(other Report, root string) {
 		for _, f := range more {
 			i := slices.IndexFunc((*all)[:earlier], func(e Finding) bool {
 				return e.Position == f.Position && e.Code == f.Code && e.Field == f.Field && e.Severity == f.Severity &&
-					(f.Field != "" || e.Reason == f.Reason)
+					(f.Field != "" || e.Reason == f.Reason) && (f.Call == nil || e.Call != nil && e.Call.To == f.Call.To)
 			})
 			if f.Roots = roots; i >= 0 {
 				(*all)[i].Roots = slices.Compact(slices.Concat((*all)[i].Roots, roots))
@@ -117,7 +149,12 @@ func (r *Report) Include(other Report, root string) {
 	merge(&r.Notes, other.Notes)
 	merge(&r.Ignored, other.Ignored)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Compare(a.Severity, b.Severity) })
-	r.Errors, r.Roots = append(r.Errors, other.Errors...), append(r.Roots, roots...)
+	r.Errors = append(r.Errors, other.Errors...)
+	listed := map[Call]bool{}
+	for _, c := range r.Calls {
+		listed[*c] = true
+	}
+	r.Calls = append(r.Calls, slices.DeleteFunc(other.Calls, func(c *Call) bool { return listed[*c] })...)
 	earlier := len(r.NotChecked)
 	for _, text := range other.NotChecked {
 		if !slices.Contains(r.NotChecked[:earlier], text) {
@@ -129,15 +166,16 @@ func (r *Report) Include(other Report, root string) {
 	r.InPart, r.NotRendered = r.InPart+other.InPart, r.NotRendered+other.NotRendered
 }
 
-// ExitCode returns the exit code of `minato explain --all`.
-func (r Report) ExitCode() int {
+// ExitCode returns the exit code of `minato explain --all`. A setting may be unused, so the findings about calls count
+// only if strict is set.
+func (r Report) ExitCode(strict bool) int {
 	switch {
 	case len(r.Errors) > 0:
 		return 1
 	case r.Count(Broken) > 0:
 		return 3
-	case len(r.Findings) > 0:
-		return 6
+	case slices.ContainsFunc(r.Findings, func(f Finding) bool { return strict || f.Setting == "" }):
+		return explain.ExitUncertain
 	}
 	return 0
 }
@@ -153,4 +191,16 @@ func (r Report) Count(severity Severity) (n int) {
 		}
 	}
 	return n
+}
+
+// DropRepeatedCalls removes the findings about calls that only repeat that a workload cannot reach DNS.
+func (r *Report) DropRepeatedCalls() {
+	blocked := map[string]bool{} // by namespace
+	for _, f := range slices.Concat(r.Findings, r.Ignored) {
+		if f.Code == model.PolicyBlocksDNS && f.Call == nil {
+			blocked[f.Cause.Namespace] = true
+		}
+	}
+	repeats := func(f Finding) bool { return f.Code == model.PolicyBlocksDNS && f.Call != nil && blocked[f.Namespace] }
+	r.Findings, r.Notes = slices.DeleteFunc(r.Findings, repeats), slices.DeleteFunc(r.Notes, repeats)
 }

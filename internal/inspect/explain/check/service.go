@@ -131,16 +131,11 @@ func (c *serviceCheck) port(s *model.Service, index int) {
 		c.found(model.NoEndpoints, severityOf(!s.Headless), "Service", s.Name, field, name+" has no ready endpoint",
 			r.Advice...)
 	case len(l.Wrong) > 0 && !l.First.Faint:
-		code, advice := model.PortClosed, []string{l.Advice()}
-		if l.First.Undeclared {
-			code = model.PortUndeclared
-		} else if l.First.Unprobed {
-			code = model.PortUnprobed
-		}
+		advice := []string{l.Advice()}
 		if s.Headless {
 			advice = append(advice, "a headless Service does not translate ports, so clients must use the port of the pods")
 		}
-		c.found(code, severityOf(l.First.Absent != ""), "Service", s.Name, field, name+": "+l.Problem(), advice...)
+		c.found(l.Code(), severityOf(l.First.Absent != ""), "Service", s.Name, field, name+": "+l.Problem(), advice...)
 	}
 }
 

@@ -28,8 +28,9 @@ func (l *lookup) noServer() bool {
 		}
 	}
 	l.r.Lookup.Outage = true
-	l.r.NoName("the cluster's DNS does not answer: Service %s has no ready backend", s.Name)
-	l.r.Blame(l.Diagnose(s, nil, l.EndpointsOf(s, l.r), l.r))
+	l.r.NoName(model.DNSUnavailable, "the cluster's DNS does not answer: Service %s has no ready backend", s.Name)
+	d := l.Diagnose(s, nil, l.EndpointsOf(s, l.r), l.r)
+	l.r.Blame(model.DNSUnavailable.With(d.Text, d.Fix))
 	return true
 }
 
@@ -61,15 +62,16 @@ func (l *lookup) stoppedByCorefile(name string, a dns.Resolution) bool {
 	found := l.r.Lookup
 	switch {
 	case a.By == "acl" && (name == found.Name || l.Named(name) != nil):
-		l.r.NoName("an acl in the Corefile keeps this client from asking for %s", name)
+		l.r.NoName(model.NameOverridden, "an acl in the Corefile keeps this client from asking for %s", name)
 	case a.By != "" && l.Named(name) != nil:
-		l.r.NoName("the Corefile answers for %s before it looks at Services: %s", name,
+		l.r.NoName(model.NameOverridden, "the Corefile answers for %s before it looks at Services: %s", name,
 			found.Steps[len(found.Steps)-1].Answer)
 		l.r.Advise("hosts and template pass other names on only with `fallthrough`, and the block needs `kubernetes`")
 	case name != found.Name || !l.isOutside(name):
 		return false
 	case a.Rewritten != "" && !a.Outside || a.By != "":
-		l.r.NoName("the Corefile decides about %s: %s", name, found.Steps[len(found.Steps)-1].Answer)
+		l.r.NoName(model.NameOverridden, "the Corefile decides about %s: %s", name, found.Steps[len(found.Steps)-1].Answer)
+		mistake{l}.blameService(strings.TrimSuffix(a.Rewritten, "."))
 	default:
 		return false
 	}
@@ -83,7 +85,7 @@ func (l *lookup) cannotAsk(name string, a dns.Resolution) bool {
 	private := l.Foreign && len(a.Servers) > 0 && !slices.Equal(a.Servers, l.query("invalid").Servers) // a stub domain
 	// Upstream servers hardly know a name that the search path has made, unless they are those of its stub domain.
 	made := a.CNAME == "" && a.Rewritten == "" && name != l.r.Lookup.Name
-	if !meant || !l.Planned && !private || made && (!private || strings.HasSuffix(name, "."+l.Zone.Domain)) {
+	if !meant || !l.asksNobody() && !private || made && (!private || strings.HasSuffix(name, "."+l.Zone.Domain)) {
 		return false
 	}
 	own := "." + l.from.Namespace + ".svc." + l.domain
@@ -91,10 +93,18 @@ func (l *lookup) cannotAsk(name string, a dns.Resolution) bool {
 		(mistake{l}).podName(name+own) {
 		return true // POD.SERVICE only looks like a name outside
 	}
-	l.r.Deliver("%s is outside the cluster, and is left to %s", name,
-		cmp.Or(explain.Join(a.Servers), "the upstream servers"))
-	l.r.Uncheckedf("whether %s has an address, and whether that machine answers", name)
+	l.leave(name, cmp.Or(explain.Join(a.Servers), "the upstream servers"))
 	return true
+}
+
+// asksNobody reports whether the names outside the cluster stay unresolved.
+func (l *lookup) asksNobody() bool { return l.Planned || l.Brief }
+
+// leave ends at a name outside the cluster that only some servers know.
+func (l *lookup) leave(name, servers string) {
+	l.r.Lookup.Outside = name
+	l.r.Deliver("%s is outside the cluster, and is left to %s", name, servers)
+	l.r.Uncheckedf("whether %s has an address, and whether that machine answers", name)
 }
 
 // askedHere records that the answer for a name outside the cluster is that of another resolver than the pods have.

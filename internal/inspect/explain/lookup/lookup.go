@@ -4,7 +4,6 @@ package lookup
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -116,8 +115,9 @@ func (l *lookup) doubtSearchPath(answered string) {
 		return
 	}
 	if own, _ := l.ask(found.Name); len(own) > 0 && !slices.Contains(own, found.Chosen) {
-		l.r.Suspect(fmt.Sprintf("the search path turns %s into %s, which has the address %s in place of %s", found.Name,
-			answered, found.Chosen, explain.Few(own)), fmt.Sprintf("remove %s from the search path of the pod or its node, "+
+		l.r.Suspect(model.NameOutside.Findingf("the search path turns %s into %s, which has the address %s in place of %s",
+			found.Name,
+			answered, found.Chosen, explain.Few(own)).Fixf("remove %s from the search path of the pod or its node, "+
 			"set ndots to 1, or end the name with a dot", strings.TrimPrefix(answered, found.Name+".")))
 	}
 }
@@ -161,6 +161,9 @@ func (l *lookup) answer(name string, a dns.Resolution, err error) string {
 	if a.Exists {
 		code = "no address (NODATA)"
 	}
+	if l.Brief {
+		return code
+	}
 	if why, ok := dns.Explain(l.Snapshot, l.Zone, name); ok && l.Visible(l.NamespaceOf(name)) {
 		code += ": " + why.Text
 	}
@@ -182,12 +185,13 @@ func (l *lookup) alias(cname string, err error) {
 	}
 	switch {
 	case err != nil:
-		l.r.NoName("it is an alias of %s, and the upstream servers do not answer: %v", cname, err)
+		l.r.NoName(model.AliasBroken, "it is an alias of %s, and the upstream servers do not answer: %v", cname, err)
 	case len(labels) == 1:
-		l.r.NoName("it is an alias of %q, which is looked up as it stands: an alias has no search path, and no "+
-			"external server knows a name without a dot", cname)
+		l.r.NoName(model.AliasBroken,
+			"it is an alias of %q, which is looked up as it stands: an alias has no search path, and no "+
+				"external server knows a name without a dot", cname)
 	default:
-		l.r.NoName("it is an alias of %s, and the upstream servers know no such name", cname)
+		l.r.NoName(model.AliasBroken, "it is an alias of %s, and the upstream servers know no such name", cname)
 	}
 	if inside := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]}); inside != nil &&
 		len(labels) <= 2 {
@@ -217,6 +221,10 @@ func (l *lookup) elsewhere(res resolver) netip.Addr {
 	if a := l.ingressAddr(l.to.Name); a.IsValid() {
 		return a
 	}
+	if l.asksNobody() && l.from.Kind != explain.FromLAN && l.isOutside(found.Name) {
+		l.leave(found.Name, "the client's own DNS servers")
+		return netip.Addr{}
+	}
 	if l.notOurs(res); l.to.URL != nil && l.from.Kind == explain.FromLAN && len(l.r.Advice) == 0 {
 		l.noHost()
 	}
@@ -235,26 +243,48 @@ func (l *lookup) notOurs(res resolver) {
 	case res.why != "":
 		who = "this pod (" + res.why + ")"
 	}
-	l.r.NoName("%s does not ask the cluster's DNS, and no other server knows the names of Services", who)
-	if res.advice != "" {
-		l.r.Advise("%s", res.advice)
+	s := Meant(l.World, l.to)
+	if s == nil {
+		l.r.NoName(model.NameOutside, "%s does not ask the cluster's DNS, and no other server knows the names of Services",
+			who)
+	} else {
+		l.r.NoName(model.DNSUnused, "the name %s exists only in the cluster, and %s does not ask the cluster's DNS",
+			l.r.Lookup.Name, who)
 	}
-	usual := resolver{search: []string{l.to.Namespace + ".svc." + l.Zone.Domain, "svc." + l.Zone.Domain,
-		l.Zone.Domain}, ndots: defaultNdots}
-	for _, name := range usual.searched(l.to.Name) {
-		if s := l.Named(name); s != nil {
-			l.r.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there", s.Name.Namespace, s.Name.Name,
-				l.from.Flag())
-			return
-		}
+	switch l.r.Advise("%s", res.advice); {
+	case s != nil:
+		l.r.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there", s.Name.Namespace, s.Name.Name,
+			l.from.Flag())
+	case strings.Contains(l.to.Name+".", ".svc."):
+		l.r.Code = model.DNSUnused
+	case l.asksNobody():
+		l.r.Unsure(model.Unchecked.Findingf("only the client's own DNS servers know whether %s exists", l.r.Lookup.Name).
+			Fixf("ask the cluster with --context"))
 	}
 }
 
-// isOutside reports whether a name looks like one outside the cluster: its last label names no namespace.
+// Meant returns the Service that a name stands for in an ordinary pod of the question's namespace, or that it lies
+// below; nil if there is none.
+func Meant(w *explain.World, to explain.Destination) *model.Service {
+	usual := resolver{search: []string{to.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
+		ndots: defaultNdots}
+	for _, name := range usual.searched(to.Name) {
+		_, parent, _ := strings.Cut(name, ".")
+		if s := w.Named(parent); s != nil && s.Headless {
+			return s
+		} else if s := w.Named(name); s != nil {
+			return s
+		}
+	}
+	return nil
+}
+
+// isOutside reports whether a name looks like one outside the cluster: its last label names no namespace, and is a
+// top-level domain if there is only one more.
 func (l *lookup) isOutside(name string) bool {
 	i := strings.LastIndexByte(name, '.')
 	return i >= 0 && name[i:] != ".svc" && !strings.HasSuffix(name, "."+l.domain) &&
-		!l.Snapshot.HasNamespace(name[i+1:])
+		!l.Snapshot.HasNamespace(name[i+1:]) && (strings.Count(name, ".") > 1 || explain.IsTopLevel(name[i+1:]))
 }
 
 // ingressAddr returns the address of the Ingresses if one of them has a rule for the URL's host, and an invalid address
@@ -280,7 +310,7 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 func (l *lookup) noHost() {
 	plan := l.Routes("")
 	e := plan.Explain(l.to.Name, l.to.URL.EscapedPath(), l.to.TLS())
-	l.r.NoName("DNS outside the cluster answers for %s, and no Ingress has a rule for it", l.to.Name)
+	l.r.NoName(model.RouteMissing, "DNS outside the cluster answers for %s, and no Ingress has a rule for it", l.to.Name)
 	l.r.Advice = append(l.r.Advice, e.Advice...)
 	var hosts []string
 	all := plan.Hosts()
@@ -295,7 +325,8 @@ func (l *lookup) noHost() {
 	}
 	hostnames, hints := l.Gateways().Hostnames(l.to.Name)
 	if l.Snapshot.GatewayAPI.Routes.Len() > 0 {
-		l.r.NoName("DNS outside the cluster answers for %s, and no Ingress or route has a rule for it", l.to.Name)
+		l.r.NoName(model.RouteMissing, "DNS outside the cluster answers for %s, and no Ingress or route has a rule for it",
+			l.to.Name)
 	}
 	if l.r.Advice = append(l.r.Advice, hints...); len(l.r.Advice) > 0 {
 		return

@@ -17,14 +17,19 @@ type mistake struct{ *lookup }
 // explain says why no step gave an address, for the name that the user most likely meant. It returns the Service of
 // that name if it is headless, because then the reason is in its endpoints.
 func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
+	meant := l.meant(steps)
+	defer l.blameService(meant)
 	if l.misspelled() {
 		return nil
 	}
-	meant := l.meant(steps)
 	// Without the list of namespaces, the end of a name outside the cluster looks like a namespace.
 	namespace := l.NamespaceOf(meant)
 	if !l.Visible(namespace) && !slices.Contains([]string{"com", "org", "net", "io"}, namespace) {
 		l.hidden = explain.Hidden(namespace)
+		return nil
+	}
+	if l.Brief && !l.affordsSearch(namespace) {
+		l.r.NoName(model.NameMissing, "%s does not resolve", l.r.Lookup.Name)
 		return nil
 	}
 	if l.podName(meant) || l.belowMissingService() {
@@ -38,8 +43,13 @@ func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
 		l.unknown(l.r.Lookup.Name)
 		return nil
 	}
-	l.r.NoName("%s", why.Text)
-	l.r.Advice = append(l.r.Advice, why.Advice...)
+	l.r.NoName(model.NameMistaken, "%s", why.Text)
+	if s := l.Named(meant); s != nil && s.Type == model.TypeExternalName {
+		l.r.Code = model.AliasBroken
+	} else if len(why.Like) > 0 && !slices.ContainsFunc(why.Like, l.fits) { // as sonarr and radarr, which are unrelated
+		l.r.Code = model.NameMissing
+	}
+	l.r.Object, l.r.Advice = explain.ServiceRef(why.Missing), append(l.r.Advice, why.Advice...)
 	if host, _, _ := strings.Cut(meant, "."); len(l.r.Advice) == 0 && l.Pods != nil {
 		if p, ok := l.Pods.Pod(l.to.Namespace, host); ok {
 			l.r.Advise("%s is the name of a pod in namespace %s, and only Services have names in DNS", host, p.Namespace)
@@ -47,10 +57,40 @@ func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
 		}
 	}
 	if len(l.r.Advice) == 0 {
-		l.r.Advise("`kubectl get services -A` lists all Services; from another namespace, use SERVICE.NAMESPACE")
+		l.r.Advise("%sfrom another namespace, use SERVICE.NAMESPACE",
+			l.Kubectl("`kubectl get services -A` lists all Services; "))
+		if l.r.Code == model.NameMistaken && why.Missing.Name != "" {
+			l.r.Code = model.NameMissing
+		}
 		l.blameName(namespace, meant)
 	}
 	return nil
+}
+
+// fits reports whether the client could use a Service at the port that it asks for.
+func (l mistake) fits(s *model.Service) bool {
+	port := explain.Number(l.to.Port)
+	return port == 0 || len(s.Ports) == 0 ||
+		slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Port == port })
+}
+
+// blameService names the Service whose absence has made a name fail, so that a caller can look for it among what was
+// not read.
+func (l mistake) blameService(meant string) {
+	short, ok := strings.CutSuffix(meant, ".svc."+l.domain)
+	labels := strings.Split(short, ".")
+	if n := len(labels); ok && n >= 2 && l.r.Fails() && l.r.Object.Name == "" {
+		l.r.Object = explain.ServiceRef(model.ServiceName{Namespace: labels[n-1], Name: labels[n-2]})
+	}
+}
+
+// affordsSearch counts the objects that the search for a similar name will look at.
+func (l mistake) affordsSearch(namespace string) bool {
+	if l.Exhausted() {
+		return false
+	}
+	l.Compares(len(slices.Collect(l.Snapshot.ServicesIn(namespace))) + len(slices.Collect(l.Snapshot.Namespaces()))/10)
+	return true
 }
 
 // blameName lists the Services that a client may have meant in place of one that does not exist.
@@ -58,16 +98,20 @@ func (l mistake) blameName(namespace, meant string) {
 	meant, _, _ = strings.Cut(meant, ".")
 	var names, longer []string
 	for s := range l.Snapshot.ServicesIn(namespace) {
-		names = append(names, s.Name.Name)
-		if s.Name.Name != meant && typo.Extends(s.Name.Name, meant) {
-			longer = append(longer, s.Name.Name)
+		name := s.Name.Name
+		names = append(names, name)
+		hasPort := explain.Number(l.to.Port) != 0 && l.fits(s)
+		if name != meant && (typo.Extends(name, meant) || hasPort && typo.Extends(meant, name)) {
+			if longer = append(longer, name); hasPort && l.r.Code == model.NameMissing {
+				l.r.Code = model.NameMistaken
+			}
 		}
 	}
 	if len(longer) > 0 {
 		closest := slices.MinFunc(longer, func(a, b string) int { return len(a) - len(b) })
-		l.r.Blame(explain.Diagnosis{Cure: fmt.Sprintf("did you mean Service %s/%s?", namespace, closest)})
+		l.r.Blame(model.Finding{Fix: fmt.Sprintf("did you mean Service %s/%s?", namespace, closest)})
 	} else if len(names) > 0 {
-		l.r.Blame(explain.Diagnosis{Cure: fmt.Sprintf("create the Service, or use one that namespace %s has: %s", namespace,
+		l.r.Blame(model.Finding{Fix: fmt.Sprintf("create the Service, or use one that namespace %s has: %s", namespace,
 			explain.FirstOf(names, ", "))})
 	}
 }
@@ -76,7 +120,9 @@ func (l mistake) blameName(namespace, meant string) {
 // subdomain. It returns false for other names.
 func (l mistake) belowMissingService() bool {
 	name := l.r.Lookup.Name
-	return strings.Count(name, ".") == 1 && l.from.Namespace != "" && l.isOutside(name) && l.Pods != nil &&
+	_, subdomain, _ := strings.Cut(name, ".")
+	return strings.Count(name, ".") == 1 && l.from.Namespace != "" && !l.Snapshot.HasNamespace(subdomain) &&
+		l.Pods != nil &&
 		slices.ContainsFunc(l.Pods.In(l.from.Namespace), func(p model.Pod) bool {
 			return p.Hostname+"."+p.Subdomain == name
 		}) && l.podName(name+"."+l.from.Namespace+".svc."+l.domain)
@@ -86,13 +132,13 @@ func (l mistake) belowMissingService() bool {
 func (l mistake) unknown(name string) {
 	l.askedHere(name)
 	if l.unanswering != nil {
-		l.r.NoName("the upstream servers do not answer for %s: %v", name, l.unanswering)
+		l.r.NoName(model.DNSUnavailable, "the upstream servers do not answer for %s: %v", name, l.unanswering)
 		if !l.Foreign {
 			l.r.Advise("check the nameservers in this machine's /etc/resolv.conf, because the cluster's DNS uses them")
 		}
 		return
 	}
-	l.r.NoName("neither the cluster's DNS nor the upstream servers know %s", name)
+	l.r.NoName(model.NameOutside, "neither the cluster's DNS nor the upstream servers know %s", name)
 	if l.to.URL != nil { // an Ingress that nobody serves may have the host
 		l.r.Advice = append(l.r.Advice, l.Routes("").Explain(name, "/", l.to.TLS()).Advice...)
 	}
@@ -134,12 +180,13 @@ func (l mistake) isService(name string) bool {
 func (l mistake) misspelled() bool {
 	name, svc := l.r.Lookup.Name, ".svc."+l.domain
 	if p := l.from.Pod; p != nil && slices.Contains(p.Containers, name) && l.Named(name+"."+p.Namespace+svc) == nil {
-		l.r.NoName("%s is a container of the client's own pod, and containers have no names in DNS", name)
+		l.r.NoName(model.NameMistaken, "%s is a container of the client's own pod, and containers have no names in DNS", name)
 		l.r.Advise("connect to localhost: the containers of a pod share its network")
 		return true
 	}
 	if n := l.Snapshot.NodeNamed(name); n != nil && !l.Planned && l.Named(name+"."+l.from.Namespace+svc) == nil {
-		l.r.NoName("%s is the name of a node, and the cluster's DNS does not know the names of nodes", name)
+		l.r.NoName(model.NameMistaken, "%s is the name of a node, and the cluster's DNS does not know the names of nodes",
+			name)
 		l.r.Advise("connect to the node's address%s; a pod gets that of its own node from the field status.hostIP",
 			model.Prefixed(" ", explain.Few(n.Addrs)))
 		return true
@@ -157,7 +204,7 @@ func (l mistake) misspelled() bool {
 	if l.Named(short+svc) == nil && len(l.query(short+svc).Addrs) == 0 {
 		return l.Visible(l.NamespaceOf(short+svc)) && l.podName(short+svc)
 	}
-	l.r.NoName("%s", why)
+	l.r.NoName(model.NameMistaken, "%s", why)
 	l.r.Advise("ask for %s", short+svc)
 	return true
 }
@@ -174,13 +221,16 @@ func (l mistake) podName(name string) bool {
 	if len(labels) == 2 && l.Named(name) != nil || !l.Snapshot.HasNamespace(namespace) {
 		return false
 	}
-	for _, p := range l.Pods.In(namespace) {
+	pods := l.Pods.In(namespace)
+	l.Compares(len(pods))
+	for _, p := range pods {
 		_, workload, _ := strings.Cut(p.Owner, " ")
 		switch {
 		case p.Name == host || p.Hostname == host:
 			return l.nameOfPod(p, host, labels[1:len(labels)-1])
 		case workload == host && len(labels) == 2:
-			l.r.NoName("%s is the name of a %s, and only Services have names in DNS", host, strings.Fields(p.Owner)[0])
+			l.r.NoName(model.NameMistaken, "%s is the name of a %s, and only Services have names in DNS", host,
+				strings.Fields(p.Owner)[0])
 			l.adviseServices(p)
 			return true
 		}
@@ -198,31 +248,35 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 	works := s != nil && p.Hostname != "" && s.Selector != "" && p.Matches(s.Selector)
 	switch {
 	case len(below) == 0 && host != p.Name:
-		l.r.NoName("%s is the hostname of pod %s, and a pod has a name in DNS only below a Service", host, p.Name)
+		l.r.NoName(model.NameMistaken, "%s is the hostname of pod %s, and a pod has a name in DNS only below a Service",
+			host, p.Name)
 	case len(below) == 0:
-		l.r.NoName("%s is the name of a pod, and a pod has a name in DNS only below a Service", p.Name)
+		l.r.NoName(model.NameMistaken, "%s is the name of a pod, and a pod has a name in DNS only below a Service", p.Name)
 	case p.Hostname == "" || p.Subdomain == "":
-		l.r.NoName("pod %s has no name below Service %s, because it lacks a hostname or a subdomain", p.Name,
+		l.r.NoName(model.NameMistaken, "pod %s has no name below Service %s, because it lacks a hostname or a subdomain",
+			p.Name,
 			below[0])
 		if stateful {
 			l.r.Advise("create %s again, with `serviceName: %s`", p.Owner, below[0])
 		}
 		l.r.Advise("use a StatefulSet with `serviceName: %s`, or set hostname and `subdomain: %[1]s` in the pod", below[0])
 	case p.Subdomain != below[0]:
-		l.r.NoName("pod %s has no name below Service %s, because %s is %q", p.Name, below[0], field, p.Subdomain)
+		l.r.NoName(model.NameMistaken, "pod %s has no name below Service %s, because %s is %q", p.Name, below[0], field,
+			p.Subdomain)
 		if !works {
 			l.r.Advise("change %s to %q, which needs new pods, or create a headless Service %s for them", field, below[0],
 				p.Subdomain)
 		}
 	case s == nil:
-		l.r.NoName("%s is %q, but there is no Service %s/%[2]s", field, p.Subdomain, p.Namespace)
+		l.r.NoName(model.NameMistaken, "%s is %q, but there is no Service %s/%[2]s", field, p.Subdomain, p.Namespace)
 		l.r.Advise("create it, with `clusterIP: None` and a selector for the pods")
 	case !works && s.Selector != "":
-		l.r.NoName("pod %s has no name below Service %s, because selector %s does not match it", p.Name,
+		l.r.NoName(model.NameMistaken, "pod %s has no name below Service %s, because selector %s does not match it", p.Name,
 			s.Name, s.Selector)
 		l.r.Advise("change the selector, or the labels of the pod")
 	case p.Trouble != "" && !s.PublishNotReady:
-		l.r.NoName("pod %s has no name below Service %s while it is not ready: %s", p.Name, s.Name, p.Trouble)
+		l.r.NoName(model.NoEndpoints, "pod %s has no name below Service %s while it is not ready: %s", p.Name, s.Name,
+			p.Trouble)
 		l.r.Advise("set publishNotReadyAddresses: true if the name must resolve before the pod is ready")
 		return true
 	default:

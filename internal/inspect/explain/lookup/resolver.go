@@ -3,6 +3,7 @@ package lookup
 import (
 	"cmp"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -34,6 +35,9 @@ func (r resolver) String() string {
 	return s
 }
 
+// usualServer matches the addresses that installers give to the cluster's DNS. Manifests do not have the real one.
+var usualServer = regexp.MustCompile(`^(10|100|172)\.\d+\.0\.(2|3|10)$|^fd.*::(a|10)$`)
+
 // AsksCluster reports whether an origin sends its queries to the cluster's DNS.
 func AsksCluster(w *explain.World, o explain.Origin) bool { return resolverOf(w, o).cluster }
 
@@ -56,7 +60,8 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 		if s := w.Snapshot.Service(w.DNS); s != nil {
 			r.cluster = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
 				a, _ := netip.ParseAddr(text)
-				return slices.Contains(s.ClusterIPs, a) || w.Foreign && a.IsLinkLocalUnicast() // NodeLocal DNSCache
+				return slices.Contains(s.ClusterIPs, a) || w.Planned && usualServer.MatchString(text) ||
+					w.Foreign && a.IsLinkLocalUnicast() // NodeLocal DNSCache
 			})
 		}
 	case policy == "Default":

@@ -25,8 +25,14 @@ func (x *fix) refuse(format string, v ...any) { x.none = cmp.Or(x.none, fmt.Spri
 
 func (x *fix) add(w flow, j judgement) {
 	views := j.needed
-	if j.direction == netpol.Ingress {
+	switch peer, _ := j.peer(new(netpol.Connection)); {
+	case x.cilium() && peer.Pod == nil:
+		x.refuse("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d", j.direction, j.direction.Preposition(),
+			ciliumPeer(peer, j.direction), j.port)
+	case j.direction == netpol.Ingress:
 		views = x.sources(w, j)
+	case peer.Assumed == netpol.Public || peer.Name != "" && !peer.Addrs.IsSingleIP():
+		x.refuse("add an ipBlock for port %d with the addresses of %s, which are not known here", j.port, peer.name)
 	}
 	for _, v := range views {
 		c := v.connection(w.protocol)
@@ -46,6 +52,23 @@ func (x *fix) add(w flow, j judgement) {
 			x.refuse("give %s a label of its own: a rule for its labels would also hold for %s", v.from.name, others[twin])
 		}
 	}
+}
+
+// ciliumPeer returns the end of the field that allows a peer which is no pod, with its value.
+func ciliumPeer(p party, d netpol.Direction) string {
+	switch e := p.end(party{}).Entities; {
+	case e.APIServer == netpol.Yes:
+		return "Entities: [kube-apiserver]"
+	case e.Ingress == netpol.Yes:
+		return "Entities: [ingress]"
+	case e.Node == netpol.Yes:
+		return "Entities: [host, remote-node]"
+	case p.Name != "" && d == netpol.Egress:
+		return "FQDNs: [{matchName: " + p.Name + "}]"
+	case p.Addrs.IsSingleIP():
+		return "CIDR: [" + p.Addrs.String() + "]"
+	}
+	return "Entities: [world]"
 }
 
 // strangers returns the pods of other workloads in the client's namespace that are denied too.

@@ -35,6 +35,9 @@ func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Choice, pr
 	if p.Planned && w.toAPI {
 		w.to = party{End: netpol.End{Addrs: anyAddr(b.Addr.Addr().Is6())}, name: "the API server"}
 	}
+	if w.to.Entities.APIServer = netpol.Is(w.toAPI); r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
+		w.to.Name = r.Lookup.Name
+	}
 	if r.Kind != "" && r.Kind != model.ClusterIP.String() {
 		w.external = p.Snapshot.Service(explain.ObjectName(r.Service))
 	}
@@ -61,6 +64,9 @@ type view struct {
 // egressViews returns what the engine on the client's node sees.
 func (p *policyCheck) egressViews(w flow) []view {
 	views := []view{{from: w.from, to: w.to, port: w.port}}
+	if p.cilium() {
+		return views
+	}
 	if w.detour() {
 		views[0].when = "the pod network translates the NodePorts of other nodes at the client"
 		return append([]view{{from: w.from, to: p.nodeAt(w.via, w.asked.Addr()), port: w.asked.Port()}}, views...)
@@ -95,6 +101,10 @@ func (f *Facts) ingressViews(w flow) (views []view) {
 		}
 	}
 	switch {
+	case f.cilium() && (!w.from.isNode() || w.from.node != w.to.node || f.world.Planned):
+		return []view{{from: w.from, to: w.to, port: w.port}}
+	case f.cilium():
+		return nil
 	case w.masqueraded && w.via != w.to.node:
 		addNode(f.nodeIn(w.via, ipv6))
 		add(w.from, "the pod network keeps the client's identity when it masquerades")
@@ -123,14 +133,15 @@ func (f *Facts) ingressViews(w flow) (views []view) {
 type judgement struct {
 	netpol.Decision
 	view
-	direction netpol.Direction
-	policies  []model.NetworkPolicy // of the namespace
-	doubts    []string
-	needed    []view // what a new policy has to allow
+	direction  netpol.Direction
+	policies   []model.NetworkPolicy // that may select the pod
+	doubts     []string
+	overruling model.ObjectRef // a policy that may reverse the decision; may be zero
+	needed     []view          // what a new policy has to allow
 }
 
 func (v view) connection(protocol model.Protocol) netpol.Connection {
-	return netpol.Connection{From: v.from.End, To: v.to.End, Port: v.port, Protocol: protocol}
+	return netpol.Connection{From: v.from.end(v.to), To: v.to.end(v.from), Port: v.port, Protocol: protocol}
 }
 
 // decide judges the first view, and records a doubt for each other view or engine with the opposite result.
@@ -139,11 +150,15 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 	if len(views) == 0 || subject.Pod == nil || subject.standIn {
 		return j
 	}
-	j.view, j.policies = views[0], p.policies(subject.Pod.Namespace)
-	if j.Decision = netpol.Decide(j.policies, d, j.connection(protocol)); j.Allowed == netpol.Unknown {
+	j.view, j.policies = views[0], p.policiesOf(subject.Pod)
+	j.Decision = netpol.Decide(j.policies, d, j.connection(protocol))
+	if other, ok := netpol.Overruling(j.policies, d, j.connection(protocol), j.Allowed); ok {
+		j.overruling = other.Ref()
+	}
+	if j.Allowed == netpol.Unknown || len(j.Policies) == 0 {
 		return j
 	}
-	if p.Engine != nil {
+	if p.Engine != nil || p.cilium() || p.Brief {
 		j.needed = views[:1]
 		return j
 	}
@@ -178,7 +193,7 @@ func (j judgement) peer(c *netpol.Connection) (party, *netpol.End) {
 func (j *judgement) doubtAddresses(protocol model.Protocol) {
 	c := j.connection(protocol)
 	peer, end := j.peer(&c)
-	end.Addrs = netip.Prefix{}
+	end.Addrs, end.Assumed = netip.Prefix{}, netpol.Anywhere
 	switch {
 	case j.Allowed == netpol.No && j.direction == netpol.Egress && peer.isNode() && peer.node == j.from.node:
 		j.doubts = append(j.doubts, "some engines always let a pod reach its own node")
@@ -194,12 +209,12 @@ type denial struct {
 	flow
 	by, reason string
 	hints      []string
-	mistake    explain.Diagnosis // in a rule of the first judgement; each part may be empty
+	mistake    model.Finding // in a rule of the first judgement; each part may be empty
 	judgements []judgement
 }
 
 // diagnosis names the mistake in a rule if there is one, and otherwise what the policies allow instead.
-func (d *denial) diagnosis() explain.Diagnosis {
+func (d *denial) diagnosis() model.Finding {
 	j := d.judgements[0]
 	var rules []string
 	for _, policy := range j.Policies {
@@ -209,8 +224,10 @@ func (d *denial) diagnosis() explain.Diagnosis {
 	if len(rules) > 0 {
 		allowed = fmt.Sprintf("%s is allowed only %s", j.direction, explain.FirstOf(rules, ", or "))
 	}
-	return explain.Diagnosis{Cause: d.by + ": " + cmp.Or(d.mistake.Cause, allowed), Cure: cmp.Or(d.mistake.Cure,
-		fmt.Sprintf("allow this %s at port %d", j.direction, j.port))}
+	subject, _ := j.direction.Ends(j.connection(d.protocol))
+	return model.Finding{Code: d.mistake.Code, Text: d.by + ": " + cmp.Or(d.mistake.Text, allowed),
+		Fix:   cmp.Or(d.mistake.Fix, fmt.Sprintf("allow this %s at port %d", j.direction, j.port)),
+		Cause: model.ObjectRef{Kind: "Pod", ObjectName: model.ObjectName{Namespace: subject.Pod.Namespace}}}
 }
 
 // judge records the decisions about a flow. It returns nil unless one of them denies the connection.
@@ -229,11 +246,18 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 		}
 		p.record(step, j, w.protocol)
 		if j.Allowed != netpol.No {
+			p.doubtAllowed(step, j, w.protocol)
 			continue
 		}
 		hints, mistake := w.hints(j)
+		if c := j.connection(w.protocol); mistake.Text == "" {
+			subject, _ := j.direction.Ends(c)
+			mistake = p.unselected(j.direction, subject.Pod, func(one []model.NetworkPolicy) bool {
+				return netpol.Decide(one, j.direction, c).Allowed == netpol.Yes
+			})
+		}
 		if d == nil {
-			d = &denial{flow: w, by: named(policyNames(j.Policies)), reason: j.reason(w.protocol), mistake: mistake}
+			d = &denial{flow: w, by: named(j.Policies), reason: j.reason(w.protocol), mistake: mistake}
 		}
 		d.judgements, d.hints = append(d.judgements, j), append(d.hints, hints...)
 	}
@@ -243,7 +267,7 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 // doubtHostNetwork reports the policies that would block a flow if they applied to pods with hostNetwork.
 func (p *policyCheck) doubtHostNetwork(w flow) {
 	for i, end := range []party{w.from, w.to} {
-		if end.host == nil || !p.Enforced || p.Engine != nil {
+		if end.host == nil || !p.Enforced || p.Engine != nil || p.cilium() {
 			continue
 		}
 		d, v := netpol.Egress, view{from: *end.host, to: w.to, port: w.port}
@@ -253,17 +277,17 @@ func (p *policyCheck) doubtHostNetwork(w flow) {
 		if j := netpol.Decide(p.policies(end.host.Pod.Namespace), d, v.connection(w.protocol)); j.Allowed == netpol.No {
 			p.r.NotChecked.Add(model.UncheckedPolicy.Findingf("%s would block this %s, but most engines do not apply "+
 				"policies to pods with hostNetwork",
-				named(policyNames(j.Policies)), d))
+				named(j.Policies), d))
 		}
 	}
 }
 
 func (j judgement) reason(protocol model.Protocol) string {
 	verb := "blocks"
-	if len(j.Policies) > 1 {
+	if len(policyNames(j.Policies)) > 1 {
 		verb = "block"
 	}
-	return fmt.Sprintf("%s %s %s from %s to %s at %d/%s", named(policyNames(j.Policies)), verb, j.direction, j.from.name,
+	return fmt.Sprintf("%s %s %s from %s to %s at %d/%s", named(j.Policies), verb, j.direction, j.from.name,
 		j.to.name, j.port, protocol)
 }
 
@@ -271,55 +295,55 @@ const notTheAPI = "no rule allows the address of the API server, which no podSel
 
 // hints recognizes policies that were written for the connection before its translation. A hint is the mistake only if
 // a rule would allow the connection without it.
-func (w flow) hints(j judgement) (hints []string, mistake explain.Diagnosis) {
+func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 	decide := func(from, to netpol.End, port uint16) netpol.Answer {
 		return netpol.Decide(j.policies, j.direction,
 			netpol.Connection{From: from, To: to, Port: port, Protocol: w.protocol}).Allowed
 	}
-	from, to, asked := j.from.End, j.to.End, w.asked.Port()
+	from, to, asked := j.from.end(j.to), j.to.end(j.from), w.asked.Port()
 	if j.direction == netpol.Ingress && j.from.isNode() && (w.from.Pod != nil || j.from.node != w.from.node) {
 		hints = append(hints, fmt.Sprintf("the connection is masqueraded, so NetworkPolicies see %s as its source, not "+
 			"the client", j.from.name))
 		if w.from.node == "" && w.external != nil && len(w.external.Shares) == 0 {
 			hints[0] += "; externalTrafficPolicy: Local keeps the client's address"
 		}
-		if decide(w.from.End, to, j.port) != netpol.No {
-			mistake.Cause = hints[0]
+		if decide(w.from.end(w.to), to, j.port) != netpol.No {
+			mistake.Text = hints[0]
 		}
 	}
 	if hint := j.standInHint(); hint != "" {
 		hints = append(hints, hint)
 	}
-	var found explain.Diagnosis
+	var found model.Finding
 	switch {
 	case asked != 0 && decide(from, to, asked) == netpol.Yes:
-		found.Cause = fmt.Sprintf("a rule allows the %s %d, but NetworkPolicies see the backend's port %d",
+		found.Text = fmt.Sprintf("a rule allows the %s %d, but NetworkPolicies see the backend's port %d",
 			map[bool]string{false: "Service's port", true: "NodePort"}[w.nodePort], asked, j.port)
-		found.Cure = fmt.Sprintf("change port %d to %d in that rule", asked, j.port)
+		found.Fix = fmt.Sprintf("change port %d to %d in that rule", asked, j.port)
 	case w.from.api:
-		return hints, explain.Diagnosis{Cause: notTheAPI}
+		return hints, model.Finding{Text: notTheAPI}
 	case j.direction != netpol.Egress:
 	case w.via != "" && decide(from, netpol.End{Addrs: single(w.asked.Addr())}, asked) == netpol.Yes:
-		found.Cause = fmt.Sprintf("a rule allows the Service's address %s, but NetworkPolicies see the backend's address",
+		found.Text = fmt.Sprintf("a rule allows the Service's address %s, but NetworkPolicies see the backend's address",
 			w.asked.Addr())
 	case w.toAPI && to.Pod == nil:
-		return hints, explain.Diagnosis{
-			Cause: notTheAPI,
-			Cure:  fmt.Sprintf("allow it with an ipBlock at port %d", j.port)}
+		return hints, model.Finding{
+			Text: notTheAPI,
+			Fix:  fmt.Sprintf("allow it with an ipBlock at port %d", j.port)}
 	}
-	if found.Cause != "" {
-		hints = append(hints, found.Cause)
+	if found.Text != "" {
+		hints, found.Code = append(hints, found.Text), model.PolicyMismatch
 	}
-	return hints, cmp.Or(mistake, found, j.missingLabel(w.protocol), j.wrongKey(w.protocol))
+	return hints, cmp.Or(mistake, found, j.missingLabel(w.protocol), j.wrongKey(w.protocol), j.misspelledPeer(w.protocol))
 }
 
 // record adds a judgement to the report, unless no policy selects the pod. Servers with the same decision share it.
 func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) {
-	if len(j.Policies) == 0 {
+	if len(j.Policies) == 0 || p.Brief {
 		return
 	}
 	d := explain.PolicyDecision{Step: step, Direction: string(j.direction), From: j.from.name, Port: j.port,
-		Protocol: protocol.String(), Policies: policyNames(j.Policies), Doubts: j.doubts,
+		Protocol: protocol.String(), Policies: policyNames(j.Policies), Named: named(j.Policies), Doubts: j.doubts,
 		Verdict: map[netpol.Answer]string{netpol.Yes: explain.PolicyAllowed, netpol.No: explain.PolicyDenied,
 			netpol.Unknown: explain.PolicyUnknown}[j.Allowed]}
 	key := fmt.Sprintf("%#v", d)
@@ -337,18 +361,25 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 	}
 }
 
+// policyNames leaves out the kind of Kubernetes' own policies.
 func policyNames(policies []model.NetworkPolicy) (names []string) {
 	for _, p := range policies {
-		names = append(names, p.Namespace+"/"+p.Name)
+		if names = append(names, p.Namespace+"/"+p.Name); p.Kind != "" {
+			names[len(names)-1] = p.Ref().String()
+		}
 	}
 	slices.Sort(names)
-	return names
+	return slices.Compact(names)
 }
 
 // named writes the names of policies with their kind.
-func named(policies []string) string {
-	if len(policies) == 1 {
-		return "NetworkPolicy " + policies[0]
+func named(policies []model.NetworkPolicy) string {
+	switch names := policyNames(policies); {
+	case len(names) == 1:
+		return policies[0].Ref().String()
+	case slices.ContainsFunc(policies, func(p model.NetworkPolicy) bool { return p.Kind != "" }):
+		return "the policies " + explain.FirstOf(names, ", ")
+	default:
+		return "NetworkPolicies " + explain.FirstOf(names, ", ")
 	}
-	return "NetworkPolicies " + explain.FirstOf(policies, ", ")
 }

@@ -14,14 +14,23 @@ import (
 // Mistake is an Outage that a field of a NetworkPolicy causes. Without a Code, it only names something that is unknown.
 type Mistake struct {
 	Outage
-	Policy, Field string
+	Policy model.ObjectRef
+	Field  string
 }
 
 // Mistakes looks at the policies of a namespace.
 func (f *Facts) Mistakes(namespace string) (all []Mistake) {
 	for _, p := range f.policies(namespace) {
+		if p.Namespace != namespace {
+			continue
+		}
 		for _, d := range netpol.Directions() {
 			all = append(all, f.misnamed(p, d)...)
+		}
+		for _, m := range f.misspelled(p) {
+			if !slices.Contains(all, m) { // a policy of Cilium has its selector once for each direction
+				all = append(all, m)
+			}
 		}
 	}
 	for _, m := range f.withoutDNS(namespace) {
@@ -40,7 +49,7 @@ func (f *Facts) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []Mista
 		selectsIt := func(peer model.PolicyPeer) bool { // charts often have both forms
 			return peer.Namespaces != nil && len(*peer.Namespaces) > 0 && peer.Namespaces.Matches(labels.Known)
 		}
-		m := Mistake{Policy: p.Name, Field: fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.Preposition(),
+		m := Mistake{Policy: p.Ref(), Field: fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.Preposition(),
 			g.Peer)}
 		switch {
 		case labels.Known[g.Label] == g.Namespace || slices.ContainsFunc(rules[g.Rule].Peers, selectsIt):
@@ -48,9 +57,9 @@ func (f *Facts) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []Mista
 		case labels.Complete && f.someNamespaceHas(g):
 			continue
 		case labels.Complete:
-			m.Code, m.Diagnosis = model.NamespaceLabelMissing, lacksLabel(g)
+			m.Finding = lacksLabel(g)
 		default:
-			m.Cause = fmt.Sprintf("whether a namespace has the label %s=%s, which a NetworkPolicy asks for: Kubernetes "+
+			m.Text = fmt.Sprintf("whether a namespace has the label %s=%s, which a NetworkPolicy asks for: Kubernetes "+
 				"sets only %s", g.Label, g.Namespace, netpol.NameLabel)
 		}
 		all = append(all, m)
@@ -67,14 +76,14 @@ func (f *Facts) someNamespaceHas(g netpol.NameGuess) bool {
 	return false
 }
 
-func lacksLabel(g netpol.NameGuess) explain.Diagnosis {
-	return explain.Diagnosis{
-		Cause: fmt.Sprintf("a rule asks for the label %s=%s, which namespace %[2]s lacks", g.Label, g.Namespace),
-		Cure:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NameLabel, g.Label)}
+func lacksLabel(g netpol.NameGuess) model.Finding {
+	return model.Finding{Code: model.NamespaceLabelMissing,
+		Text: fmt.Sprintf("a rule asks for the label %s=%s, which namespace %[2]s lacks", g.Label, g.Namespace),
+		Fix:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NameLabel, g.Label)}
 }
 
 // missingLabel names the label that alone keeps a rule from allowing a denied connection.
-func (j judgement) missingLabel(protocol model.Protocol) (d explain.Diagnosis) {
+func (j judgement) missingLabel(protocol model.Protocol) (d model.Finding) {
 	c := j.connection(protocol)
 	_, peer := j.peer(&c)
 	for _, pod := range append([]*netpol.Pod{peer.Pod}, peer.Also...) {
@@ -96,7 +105,7 @@ func (j judgement) missingLabel(protocol model.Protocol) (d explain.Diagnosis) {
 }
 
 // wrongKey names the label of the peer that a rule asks for under another key, if that alone denies a connection.
-func (j judgement) wrongKey(protocol model.Protocol) (d explain.Diagnosis) {
+func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 	c := j.connection(protocol)
 	who, peer := j.peer(&c)
 	if peer.Pod == nil {
@@ -113,8 +122,8 @@ func (j judgement) wrongKey(protocol model.Protocol) (d explain.Diagnosis) {
 		}
 		pod.Labels.Known, peer.Pod = maps.Clone(has), &pod
 		if pod.Labels.Known[r.Key] = has[keys[i]]; netpol.Decide(j.policies, j.direction, c).Allowed == netpol.Yes {
-			return explain.Diagnosis{
-				Cause: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, has[keys[i]], who.name, keys[i])}
+			return model.Finding{Code: model.PolicyMismatch,
+				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, has[keys[i]], who.name, keys[i])}
 		}
 	}
 	return d
@@ -122,32 +131,42 @@ func (j judgement) wrongKey(protocol model.Protocol) (d explain.Diagnosis) {
 
 // withoutDNS returns a Mistake for each workload that may connect to something with a name, but may not resolve it.
 func (f *Facts) withoutDNS(namespace string) (all []Mistake) {
-	policies := f.policies(namespace)
-	if !slices.ContainsFunc(policies, needsNames) {
+	if !slices.ContainsFunc(f.policies(namespace), needsNames) {
 		return nil
 	}
 	servers := f.dnsServers()
 	for _, pod := range f.workloadsIn(namespace) {
-		j := judgement{direction: netpol.Egress, policies: policies}
+		j := judgement{direction: netpol.Egress, policies: f.policiesOf(f.ofPod(&pod).Pod)}
 		passes := func(server view) bool {
 			j.view, j.from = server, f.inFamily(f.ofPod(&pod), server.to.Addrs.Addr().Is6())
-			j.Decision = netpol.Decide(policies, netpol.Egress, j.connection(model.UDP))
-			return j.Allowed != netpol.No || j.missingLabel(model.UDP).Cause != "" // that has its own finding
+			j.Decision = netpol.Decide(j.policies, netpol.Egress, j.connection(model.UDP))
+			return j.Allowed != netpol.No || j.missingLabel(model.UDP).Text != "" // that has its own finding
 		}
 		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, passes) ||
 			f.world.Engine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS) {
 			continue
 		}
 		if i := slices.IndexFunc(j.Policies, needsNames); i >= 0 {
-			all = append(all, Mistake{outage(model.PolicyBlocksDNS, false,
+			o := outage(model.PolicyBlocksDNS, false,
 				fmt.Sprintf("%s may not reach the cluster's DNS at %d/udp, so no name resolves", pod.Workload(), j.port),
-				fmt.Sprintf("add this egress rule: {to: [{namespaceSelector: {matchLabels: {%s: %s}}, podSelector: "+
-					"{matchLabels: {%s: %s}}}], ports: [{port: %d, protocol: UDP}, {port: %[5]d, protocol: TCP}]}",
-					netpol.NameLabel, f.world.DNS.Namespace, model.DNSLabel, model.DNSValue, j.port)),
-				j.Policies[i].Name, "spec.egress"})
+				"add this egress rule: "+f.dnsRule(j.Policies[i], j.port))
+			o.Cause = pod.Workload()
+			all = append(all, Mistake{o, j.Policies[i].Ref(), "spec.egress"})
 		}
 	}
 	return all
+}
+
+// dnsRule returns a rule for DNS in the form of a policy's API.
+func (f *Facts) dnsRule(p model.NetworkPolicy, port uint16) string {
+	if p.Kind != "" {
+		return fmt.Sprintf("{toEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: %s, %s: %s}}], toPorts: [{ports: "+
+			"[{port: \"%d\", protocol: ANY}], rules: {dns: [{matchPattern: \"*\"}]}}]}", f.world.DNS.Namespace,
+			model.DNSLabel, model.DNSValue, port)
+	}
+	return fmt.Sprintf("{to: [{namespaceSelector: {matchLabels: {%s: %s}}, podSelector: {matchLabels: {%s: %s}}}], "+
+		"ports: [{port: %d, protocol: UDP}, {port: %[5]d, protocol: TCP}]}", netpol.NameLabel, f.world.DNS.Namespace,
+		model.DNSLabel, model.DNSValue, port)
 }
 
 // dnsServers returns views without a client.
@@ -177,7 +196,10 @@ func needsNames(p model.NetworkPolicy) bool {
 	return p.Egress && slices.ContainsFunc(p.EgressRules, func(r model.PolicyRule) bool {
 		other := func(p model.PolicyPort) bool { return p.First != 6443 && p.First != 443 }
 		return (!hasPort(r, 6443) || slices.ContainsFunc(r.Ports, other)) && (len(r.Peers) == 0 || hasPort(r, 53) ||
-			slices.ContainsFunc(r.Peers, func(peer model.PolicyPeer) bool { return peer.Block.Bits() < 8 }))
+			slices.ContainsFunc(r.Peers, func(peer model.PolicyPeer) bool {
+				return peer.Block.Bits() < 8 && (peer.Entity == "" || peer.Entity == model.EntityWorld ||
+					peer.Entity == model.EntityAll || peer.Entity == model.EntityCluster)
+			}))
 	})
 }
 

@@ -25,6 +25,7 @@ type party struct {
 
 	standIn bool // see netpol.StandIn
 	api     bool // it is the API server
+	anybody bool // it stands for every client that its Pod does not rule out
 	anyPod  bool // the question is about all pods of its namespace
 }
 
@@ -38,7 +39,8 @@ type Facts struct {
 	podsOn     func(node string) []model.Pod
 	podsByName func(namespace string) map[string]*model.Pod
 	labels     func(namespace string) netpol.Labels
-	preloaded  map[string]*model.Pod // by "namespace/name"
+	selectors  func(namespace string) policyIndex
+	preloaded  []*model.Service // whose pods are looked at first
 	// workloadsIn has the pods that policies can select, but only one of the replicas that have the same labels.
 	workloadsIn func(namespace string) []model.Pod
 	entrances   func() netpol.Entrances
@@ -47,8 +49,7 @@ type Facts struct {
 
 // NewFacts needs a World with Pods.
 func NewFacts(w *cause.Cluster) *Facts {
-	f := &Facts{world: w, podsIn: remember(w.Pods.In), podsOn: remember(w.Pods.On),
-		preloaded: map[string]*model.Pod{}}
+	f := &Facts{world: w, podsIn: remember(w.Pods.In), podsOn: remember(w.Pods.On)}
 	f.policies = remember(func(namespace string) []model.NetworkPolicy {
 		if namespace == "" {
 			return nil
@@ -60,8 +61,9 @@ func NewFacts(w *cause.Cluster) *Facts {
 				all[i] = netpol.Closed(p)
 			}
 		}
-		return all
+		return f.withVendors(all, namespace)
 	})
+	f.selectors = remember(func(namespace string) policyIndex { return indexOf(f.policies(namespace)) })
 	f.entrances = sync.OnceValue(func() netpol.Entrances {
 		return netpol.NewEntrances(cmp.Or(w.Engine, new(netpol.Engine)).Proxy,
 			func(namespace string) map[string]string { return f.labels(namespace).Known })
@@ -95,7 +97,7 @@ func NewFacts(w *cause.Cluster) *Facts {
 	return f
 }
 
-func remember[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | netpol.Labels](
+func remember[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | netpol.Labels | policyIndex](
 	find func(string) T) func(string) T {
 	found := map[string]T{}
 	return func(key string) T {
@@ -126,36 +128,40 @@ func (f *Facts) inside(a netip.Addr, ipv6 bool) netip.Prefix {
 	return single(a)
 }
 
+// podAddresses returns what is assumed about the address of a pod. The usual pod networks are private.
+func (f *Facts) podAddresses() netpol.Range {
+	if f.world.Planned {
+		return netpol.Private
+	}
+	return netpol.Anywhere
+}
+
 // somePod returns a pod of which only the namespace is known.
 func (f *Facts) somePod(name, namespace, node string) party {
 	pod := &netpol.Pod{Namespace: namespace, NamespaceLabels: f.labels(namespace)}
-	return party{End: netpol.End{Pod: pod}, name: name, node: node}
+	return party{End: netpol.End{Pod: pod, Assumed: f.podAddresses()}, name: name, node: node}
 }
 
 func (f *Facts) ofPod(pod *model.Pod) party {
 	p := f.somePod("pod "+pod.Namespace+"/"+pod.Name, pod.Namespace, pod.Node)
-	p.pod, p.Pod.Labels, p.Pod.Ports = pod, netpol.Labels{Known: pod.Labels, Complete: true}, pod.Ports
+	p.pod, p.Pod.Labels, p.Pod.Ports = pod, netpol.Labels{Known: pod.Labels, Complete: true, Account: pod.Account},
+		pod.Ports
 	if pod.HostNetwork {
 		return party{name: p.name + " (hostNetwork)", node: pod.Node, host: &p}
 	}
 	return p
 }
 
-// preload reads the pods of a Service, which are fewer than those of its namespace. s may be nil.
-func (f *Facts) preload(s *model.Service) {
-	if s == nil {
-		return
-	}
-	pods := f.world.Selected(s)
-	for i, p := range pods {
-		f.preloaded[p.Namespace+"/"+p.Name] = &pods[i]
-	}
-}
+// preload makes podNamed look among the pods of some Services, which are fewer than those of their namespaces. An
+// entry may be nil.
+func (f *Facts) preload(services ...*model.Service) { f.preloaded = services }
 
 // podNamed returns the pod NAMESPACE/NAME. Without the right to read it, only its namespace is known.
 func (f *Facts) podNamed(name, node string) party {
-	if pod := f.preloaded[name]; pod != nil {
-		return f.ofPod(pod)
+	for _, s := range f.preloaded {
+		if pod := f.world.SelectedPod(s, name); pod != nil {
+			return f.ofPod(pod)
+		}
 	}
 	namespace, own, _ := strings.Cut(name, "/")
 	if pod := f.podsByName(namespace)[own]; pod != nil {
@@ -287,7 +293,7 @@ func (f *Facts) podAt(a netip.Addr, node string) *model.Pod {
 // usualDNS stands for the DNS pods of a cluster that is not known. They are taken to be those of kubeadm.
 func (f *Facts) usualDNS() party {
 	p := f.somePod("the DNS pods", model.DNSService.Namespace, "")
-	p.Pod.Labels, p.Pod.Ports = netpol.Labels{Known: netpol.DNSPod().Labels}, netpol.DNSPod().Ports
+	p.Pod.Labels, p.Pod.Ports = netpol.Labels{Known: netpol.DNSPod().Labels, Product: "dns"}, netpol.DNSPod().Ports
 	p.Addrs = anyAddr(false)
 	return p
 }
@@ -320,6 +326,8 @@ func (f *Facts) proxyHosts(r *explain.Result) (all []party) {
 		return all
 	case r.Node != "" && (!f.world.Foreign || f.world.Engine != nil):
 		return []party{{name: "node " + r.Node, node: r.Node}}
+	case f.ofCilium(r):
+		return []party{{name: "Cilium's Envoy", End: netpol.End{Entities: netpol.Entities{Ingress: netpol.Yes}}}}
 	case r.Gateway != nil:
 		return []party{{End: netpol.End{Pod: &netpol.Pod{}}, name: "the proxy of the Gateway"}}
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 
 	"minato/internal/inspect/explain"
@@ -22,6 +21,8 @@ type policyCheck struct {
 	*Facts
 	r        *explain.Result
 	protocol model.Protocol
+	port     uint16        // of the destination; 0 if it has none
+	gap      model.Finding // why a connection that is delivered may be denied
 	follow   Follow
 	report   explain.PolicyReport
 	index    map[string]int // of report.Decisions, by everything except their servers
@@ -37,35 +38,31 @@ type Follow func(netip.AddrPort, model.Protocol) (*explain.Result, error)
 
 // Apply applies the NetworkPolicies to the queries for DNS, to the connection, and to the hop from the Ingress proxy.
 // The verdict changes only if the cluster enforces them. The backends are pods of services, whose entries may be nil.
-func Apply(c *cause.Cluster, r *explain.Result, protocol model.Protocol, services []*model.Service, follow Follow) {
-	if c.Pods == nil {
-		return
-	}
-	p := policyCheck{Cluster: c, Facts: NewFacts(c), r: r, protocol: protocol, follow: follow,
-		index: map[string]int{}}
-	p.fix.Facts = p.Facts
+func Apply(f *Facts, r *explain.Result, to explain.Destination, services []*model.Service, follow Follow) {
+	p := policyCheck{Cluster: f.world, Facts: f, r: r, protocol: to.Protocol, port: explain.Number(to.Port),
+		follow: follow, index: map[string]int{}}
+	p.fix.Facts = f
 	p.denials = sync.OnceValue(func() []netpol.Denial {
-		all, _ := c.Denials()
+		all, _ := p.Denials()
 		return all
 	})
-	for _, s := range services {
-		p.preload(s)
-	}
 	client, reached := p.client(r.From), r.Verdict == explain.Delivered || r.HTTP != nil
-	if l := r.Lookup; l != nil && len(l.Steps) > 0 && l.Resolver != "" {
+	if l := r.Lookup; l != nil && (len(l.Steps) > 0 || l.Outside != "") && l.Resolver != "" {
 		p.queries(client)
 	}
-	if reached {
+	if p.preload(services...); reached {
 		p.connection(client)
 		if r.HTTP != nil {
 			p.request(r.HTTP)
 		}
-		p.meshes(client)
+		if !p.Brief {
+			p.meshes(client)
+		}
 	}
-	if p.Enforced && p.Engine == nil && len(p.OtherPolicies) > 0 && (reached || len(p.report.Decisions) > 0) {
-		r.NotChecked.Add(model.UncheckedPolicy.Findingf("other policy APIs, which can allow or block the connection: %s",
-			strings.Join(p.OtherPolicies, ", ")))
+	if p.Enforced && r.Verdict == explain.Delivered {
+		r.Unsure(p.gap)
 	}
+	p.noteVendors(reached)
 	if len(p.report.Decisions) > 0 {
 		p.finish()
 	}
@@ -88,6 +85,7 @@ func (p *policyCheck) queries(client party) {
 		if p.Enforced && p.r.Verdict != explain.Delivered {
 			p.r.Notef("with DNS, the verdict would be %s", p.r.Headline())
 		}
+		denials[0].mistake.Code = model.PolicyBlocksDNS
 		p.block(explain.NoSuchName, "the client cannot reach the cluster's DNS: "+denials[0].reason, denials[0])
 	}
 	p.allow(append(denials, tcp...))
@@ -96,15 +94,15 @@ func (p *policyCheck) queries(client party) {
 // toDNS judges the flow to each server of the cluster's DNS.
 func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*denial) {
 	s := p.Snapshot.Service(p.DNS)
+	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNS.Namespace)) == 0 || p.Brief && protocol != model.UDP {
+		return nil // the usual case, which needs no list of pods
+	}
 	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.Planned {
 		w := flow{from: p.inFamily(from, false), to: p.usualDNS(), port: 53, protocol: protocol}
 		if s != nil && len(s.ClusterIPs) > 0 && p.Engine != nil {
 			w.from, w.to = p.inFamily(from, s.ClusterIPs[0].Is6()), p.ownDNS(s.ClusterIPs[0])
 		}
 		return []*denial{p.judge(explain.StepDNS, w)}
-	}
-	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNS.Namespace)) == 0 {
-		return nil // the usual case, which needs no list of pods
 	}
 	p.preload(s)
 	r, err := p.follow(netip.AddrPortFrom(s.ClusterIPs[0], 53), protocol)
@@ -121,6 +119,10 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 
 // connection checks the flows from the client to each backend.
 func (p *policyCheck) connection(client party) {
+	if l := p.r.Lookup; l != nil && l.Outside != "" {
+		p.toOutside(client, l)
+		return
+	}
 	backends := p.r.Backends
 	if len(backends) == 0 && p.Engine != nil && p.r.Addr.IsValid() { // the node itself answers
 		backends = []explain.Choice{{Addr: p.r.Addr, Verdict: explain.Delivered, SourceWhy: explain.Unchanged}}
@@ -141,6 +143,25 @@ func (p *policyCheck) connection(client party) {
 				p.doubt(d)
 			}
 		}
+	}
+}
+
+// toOutside checks the flow to a name that nobody has looked up.
+func (p *policyCheck) toOutside(client party, l *explain.Lookup) {
+	to := party{name: l.Outside, End: netpol.End{Addrs: anyAddr(false)}}
+	if l.Outside == l.Name { // an alias has two names
+		to.Name = l.Name
+	}
+	if !explain.IsLocalName(l.Outside) {
+		to.Assumed = netpol.Public
+	}
+	if p.port == 0 {
+		return
+	}
+	w := flow{from: p.inFamily(client, false), to: to, port: p.port, protocol: p.protocol}
+	if d := p.judge(explain.StepConnection, w); d != nil {
+		p.allow([]*denial{d})
+		p.block(explain.Dropped, d.reason, d)
 	}
 }
 
@@ -199,7 +220,7 @@ func (p *policyCheck) backends(all []explain.Choice, failure explain.Verdict, pr
 func (p *policyCheck) doubt(d *denial) bool {
 	first := p.Enforced && p.r.Verdict == explain.Delivered && p.r.Doubt == ""
 	if first {
-		p.r.Doubt = d.reason
+		p.r.Doubt, p.r.Code = d.reason, model.PolicyBlocks
 		p.blame(d)
 	}
 	return first
@@ -211,8 +232,9 @@ func (p *policyCheck) block(v explain.Verdict, reason string, d *denial) {
 	case p.blocked:
 		p.r.Notef("%sthe next step fails too: %s", p.hypothesis(), reason)
 	case p.Enforced:
-		p.r.End(v, "%s", reason)
+		p.r.End(v, model.PolicyBlocks, "%s", reason)
 		p.blame(d)
+		p.doubtDenial(d)
 	default:
 		p.r.Notef("%sthe verdict is %s: %s", p.hypothesis(), v, reason)
 	}
@@ -220,9 +242,10 @@ func (p *policyCheck) block(v explain.Verdict, reason string, d *denial) {
 }
 
 func (p *policyCheck) blame(d *denial) {
-	if p.r.Blame(d.diagnosis()); p.r.Diagnosis() == d.diagnosis() {
+	if p.r.Cause == "" && p.r.Cure == "" {
 		p.blamed = d
 	}
+	p.r.Blame(d.diagnosis())
 }
 
 // hypothesis begins a sentence that is true only in a cluster that enforces NetworkPolicies.
@@ -240,6 +263,9 @@ func (p *policyCheck) hypothesis() string {
 }
 
 func (p *policyCheck) allow(denials []*denial) {
+	if p.Brief {
+		return
+	}
 	for _, d := range denials {
 		for _, j := range d.judgements {
 			p.fix.add(d.flow, j)
@@ -268,16 +294,13 @@ func (p *policyCheck) finish() {
 	}
 	for _, d := range p.report.Decisions {
 		if d.Unknown() && len(d.Doubts) == 0 {
-			p.r.Uncheckedf("%s: %s", named(d.Policies), p.missing(d))
-			if d.Step == explain.StepConnection && p.r.From.Assumed {
-				p.r.SuspectOnly(named(d.Policies)+" may block some clients", "name the client with --from pod/NAMESPACE/NAME")
-			}
+			p.r.Uncheckedf("%s: %s", d.Named, p.missing(d))
 		}
 		for _, doubt := range d.Doubts {
 			p.r.Uncheckedf("%s", doubt)
 		}
 	}
-	if p.Engine == nil && slices.ContainsFunc(p.report.Decisions,
+	if p.Engine == nil && !p.cilium() && slices.ContainsFunc(p.report.Decisions,
 		func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }) {
 		p.r.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. Some engines drop a blocked " +
 			"connection, and others refuse it")
@@ -293,8 +316,8 @@ func (p *policyCheck) advise(advice string) {
 		p.r.Advise("to allow the connection%s, %s", map[bool]string{false: " in such a cluster"}[p.Enforced], advice)
 	}
 	switch d := p.blamed; {
-	case d == nil || advice == "" || d.mistake.Cure != "" && p.report.NoFix != "":
-	case d.mistake.Cure != "":
+	case d == nil || advice == "" || d.mistake.Fix != "" && p.report.NoFix != "":
+	case d.mistake.Fix != "":
 		p.r.Cure += ", or " + advice
 	case p.report.NoFix+p.report.Local != "":
 		p.r.Cure = advice

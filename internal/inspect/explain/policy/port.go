@@ -13,13 +13,12 @@ import (
 // Outage is a kind of connection that NetworkPolicies deny, although the objects ask for it. It is zero if there is
 // none.
 type Outage struct {
-	Code model.Code
-	explain.Diagnosis
+	model.Finding
 	Certain bool // if the policies are enforced, and no other policy API allows the connection
 }
 
 func outage(code model.Code, certain bool, cause, cure string) Outage {
-	return Outage{code, explain.Diagnosis{Cause: cause, Cure: cure}, certain}
+	return Outage{code.With(cause, cure), certain}
 }
 
 // Port is the pods behind one port of a Service.
@@ -43,7 +42,7 @@ func (f *Facts) Port(s *model.Service, port model.Port) Port {
 			return p
 		}
 		v := view{to: f.podNamed(b.Target, b.NodeName), port: b.Addr.Port()}
-		if v.to.Addrs = single(b.Addr.Addr()); len(p.admits(v, v.port).Policies) == 0 {
+		if v.to.Addrs = single(b.Addr.Addr()); v.to.Pod == nil || len(p.admits(v, v.port).Policies) == 0 {
 			return p
 		}
 		pods = append(pods, v)
@@ -53,7 +52,7 @@ func (f *Facts) Port(s *model.Service, port model.Port) Port {
 }
 
 func (p Port) admits(v view, port uint16) netpol.Decision {
-	return netpol.Admits(p.policies(p.service.Name.Namespace), v.to.Pod, port, p.port.Protocol)
+	return netpol.Admits(p.policiesOf(v.to.Pod), v.to.Pod, port, p.port.Protocol)
 }
 
 // closed returns the end of a sentence if decide denies all pods; empty otherwise.
@@ -67,7 +66,7 @@ func (p Port) closed(decide func(view) netpol.Decision) (because string) {
 	if len(p.pods) == 0 {
 		return ""
 	}
-	return ", because of " + named(policyNames(last.Policies))
+	return ", because of " + named(last.Policies)
 }
 
 // closedTo is closed for one client.
@@ -79,7 +78,7 @@ func (p Port) decide(client party, v view) netpol.Decision {
 	views := p.ingressViews(flow{from: p.inFamily(client, v.to.Addrs.Addr().Is6()), to: v.to, port: v.port})
 	d := netpol.Decision{Allowed: netpol.Yes}
 	for _, v := range views { // an engine may see any of them
-		if d = netpol.Decide(p.policies(v.to.Pod.Namespace), netpol.Ingress,
+		if d = netpol.Decide(p.policiesOf(v.to.Pod), netpol.Ingress,
 			v.connection(p.port.Protocol)); d.Allowed != netpol.No {
 			break
 		}
@@ -105,6 +104,11 @@ func (p Port) ClosedToAll() Outage {
 	}
 	cure := fmt.Sprintf("add an ingress rule for port %d/%s; %s prints one", p.target(), p.port.Protocol,
 		p.question("pod/NAMESPACE/NAME"))
+	if d := p.unselected(netpol.Ingress, p.pods[0].to.Pod, func(one []model.NetworkPolicy) bool {
+		return netpol.Admits(one, p.pods[0].to.Pod, p.pods[0].port, p.port.Protocol).Allowed == netpol.Yes
+	}); d.Text != "" {
+		because, cure = because+"; "+d.Text, d.Fix
+	}
 	return outage(model.PolicyBlocks, false, fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
 		p.port.Port, p.port.Protocol, p.target(), because), p.orWrongPort(cure))
 }
@@ -119,7 +123,9 @@ func (p Port) orWrongPort(cure string) string {
 }
 
 // stranger stands for every pod of another namespace, and for every address.
-func stranger() party { return party{End: netpol.End{Pod: &netpol.Pod{Namespace: "another one"}}} }
+func stranger() party {
+	return party{End: netpol.End{Pod: &netpol.Pod{Namespace: "another one"}}, anybody: true}
+}
 
 // ClosedToPresent reports a port whose rules select only pods that do not exist. In a cluster, those of a CronJob may
 // come later, so some pod must have a label that is nearly the wanted one.
@@ -130,7 +136,7 @@ func (p Port) ClosedToPresent() Outage {
 	v, pods := p.pods[0], p.workloadsIn(p.service.Name.Namespace)
 	var peers []model.PolicyPeer
 	for _, backend := range p.pods {
-		peers = append(peers, netpol.PeersAt(p.policies(v.to.Pod.Namespace), backend.to.Pod, backend.port,
+		peers = append(peers, netpol.PeersAt(p.policiesOf(backend.to.Pod), backend.to.Pod, backend.port,
 			p.port.Protocol)...)
 	}
 	some := func(selects func(model.Selector, map[string]string) bool) bool {
@@ -144,7 +150,7 @@ func (p Port) ClosedToPresent() Outage {
 	policies := p.admits(v, v.port).Policies
 	return outage(model.PolicyPeerMissing, false,
 		fmt.Sprintf("no existing pod may connect to port %d of its pods: %s allows "+
-			"ingress only %s", v.port, named(policyNames(policies)),
+			"ingress only %s", v.port, named(policies),
 			explain.FirstOf(netpol.Rules(policies[0], netpol.Ingress), ", or ")),
 		"compare that podSelector with the labels of the clients; those in another namespace need a namespaceSelector")
 }
@@ -214,7 +220,7 @@ func (p Port) ClosedToOutside(routed bool) Outage {
 		return outage(model.PolicyBlocksOutside, routed || len(p.service.Ports) == 1,
 			"no client outside of the cluster may connect to "+p.place()+because, cure)
 	}
-	if !masqueraded || p.world.Planned {
+	if !masqueraded || p.world.Planned || p.cilium() {
 		return Outage{}
 	}
 	because := p.closed(func(v view) netpol.Decision {

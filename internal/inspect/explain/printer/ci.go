@@ -127,7 +127,7 @@ func SARIF(w io.Writer, r check.Report, version string) error {
 			continue
 		}
 		if !slices.ContainsFunc(driver.Rules, func(r sarifRule) bool { return r.ID == result.RuleID }) {
-			meaning := sarifText{f.Code.Meaning()} // GitHub requires all three texts
+			meaning := sarifText{f.Code.Row().Meaning} // GitHub requires all three texts
 			driver.Rules = append(driver.Rules, sarifRule{result.RuleID, meaning, meaning,
 				sarifText{"To accept such a finding, pass --ignore " + result.RuleID + "=NAMESPACE/NAME."}})
 		}

@@ -14,6 +14,7 @@ import (
 // head is the beginning of an explanation. For a failure, it is all that most readers need.
 type head struct {
 	verdict, cause, fix string
+	settle, otherwise   string   // for an unknown verdict: how to find out, and what the known objects give
 	next                string   // the obstacle after the fix
 	advice              []string // stands in for the fix
 	laterAdvice         []string // follows the steps
@@ -25,7 +26,15 @@ func failing(r explain.Result) bool { return r.Verdict != explain.Delivered || r
 // headOf returns the head of r. For a terminal, it leaves out repetitions; a pipe gets each line whole.
 func headOf(r explain.Result, l layout.Layout) head {
 	h := head{verdict: r.Headline(), cause: r.Cause, fix: r.Cure}
-	if l.Terminal() && h.cause != "" {
+	if gap := r.Gap; gap.Text != "" {
+		h.settle, h.otherwise = gap.Fix, r.Calculation()
+		if h.cause == gap.Text || h.cause == r.Reason {
+			h.cause = ""
+		}
+		if h.fix == gap.Fix {
+			h.fix = ""
+		}
+	} else if l.Terminal() && h.cause != "" {
 		h.separateCause(r)
 	}
 	if n := r.NetworkPolicies; n != nil {
@@ -35,7 +44,7 @@ func headOf(r explain.Result, l layout.Layout) head {
 	if l.Terminal() {
 		advice = h.unsaid(advice, l)
 	}
-	if failing(r) && h.fix == "" {
+	if failing(r) && h.fix+h.settle == "" {
 		h.advice = advice
 	} else {
 		h.laterAdvice = advice
@@ -52,9 +61,10 @@ func (h *head) separateCause(r explain.Result) {
 			r.Doubt = "something seems wrong"
 		}
 		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Choice) bool { return !answers(c) }) {
-			r.Doubt = "" // the headline counts them
+			h.verdict = "probably " + r.Calculation() // it counts them
+		} else {
+			h.verdict = r.Headline()
 		}
-		h.verdict = r.Headline()
 	case last:
 		h.verdict = before
 	case r.Reason != "" && strings.HasPrefix(h.cause, r.Reason):
@@ -127,7 +137,8 @@ func (h head) quotes(text string) bool {
 
 // says reports whether the head has all words of a text, apart from those that a rewording changes.
 func (h head) says(text string) bool {
-	known := wordsOf(strings.Join(append([]string{h.verdict, h.cause, h.fix, "a an the it is are"}, h.advice...), " "))
+	known := wordsOf(strings.Join(append([]string{h.verdict, h.otherwise, h.cause, h.fix, "a an the it is are"},
+		h.advice...), " "))
 	return !slices.ContainsFunc(wordsOf(text), func(word string) bool { return !slices.Contains(known, word) })
 }
 
@@ -162,6 +173,8 @@ func firstClause(text string) (clause, after string) {
 
 func (p printer) head(h head) {
 	p.Add("verdict", h.verdict)
+	p.optional("find out", h.settle)
+	p.optional("if not", h.otherwise)
 	p.optional("cause", h.cause)
 	p.optional("fix", h.fix)
 	p.optional("then", h.next)

@@ -62,7 +62,7 @@ func decision(direction, verdict string) explain.PolicyDecision {
 var scenes = map[string]func(r *explain.Result){
 	"healthy": func(r *explain.Result) { r.Probe = probed("connected", false) },
 	"selector": func(r *explain.Result) {
-		r.Refuse("Service shop/web has no ready backend for port 80/tcp")
+		r.Refuse("", "Service shop/web has no ready backend for port 80/tcp")
 		r.Backends, r.Cause, r.Cure = nil, "selector app=wbe matches no pod", "change the selector, or the labels"
 		r.Advice = []string{r.Cause + ": " + r.Cure,
 			"its selector app=wbe matches no pod; `kubectl -n shop get pods --show-labels` lists them"}
@@ -73,7 +73,7 @@ var scenes = map[string]func(r *explain.Result){
 		r.Cause, r.Cure = r.Doubt, "let the program listen at port 8080"
 	},
 	"all-backends": func(r *explain.Result) {
-		r.Refuse("in all 2 pods, no program listens at port 8080/tcp")
+		r.Refuse("", "in all 2 pods, no program listens at port 8080/tcp")
 		r.Cause, r.Cure = r.Reason, "set targetPort to 80"
 		for i := range r.Backends {
 			r.Backends[i].Verdict, r.Backends[i].Beyond = explain.Refused, "no program listens at port 8080/tcp"
@@ -84,7 +84,7 @@ var scenes = map[string]func(r *explain.Result){
 		r.Cause, r.Cure = r.Doubt, "set targetPort to 80"
 	},
 	"policy": func(r *explain.Result) {
-		r.Drop("NetworkPolicy shop/p blocks ingress from pod shop/cart")
+		r.Drop("", "NetworkPolicy shop/p blocks ingress from pod shop/cart")
 		r.Cause, r.Cure = r.Reason, "apply the YAML below"
 		r.NetworkPolicies = &explain.PolicyReport{Decisions: []explain.PolicyDecision{
 			decision("egress", explain.PolicyAllowed), decision("ingress", explain.PolicyDenied)},
@@ -92,12 +92,12 @@ var scenes = map[string]func(r *explain.Result){
 				"protocol: TCP}]}]\n"}
 	},
 	"probe": func(r *explain.Result) {
-		r.Refuse("2 of 2 backends refuse: nothing listens at port 8080")
+		r.Refuse("", "2 of 2 backends refuse: nothing listens at port 8080")
 		r.Cause, r.Cure, r.Probe = "nothing listens at port 8080", "set targetPort to 80", probed("refused", true)
 		r.Probe.Calculated = explain.Delivered
 	},
 	"advice-only": func(r *explain.Result) {
-		r.NoName("there is no Service shop/shop")
+		r.NoName("", "there is no Service shop/shop")
 		r.Lookup.Steps, r.Lookup.Addrs = r.Lookup.Steps[:1], nil
 		*r = explain.Result{Verdict: r.Verdict, Reason: r.Reason, From: r.From, Lookup: r.Lookup,
 			Advice: []string{"did you mean web?"}}
@@ -145,7 +145,7 @@ func TestATerminalGetsTheCauseOnce(t *testing.T) {
 		{"no backend", "", "no backend", "refused"},
 		{"no backend", "", "no backend: a wrong selector", "refused"},
 		{"error 503: no backend", "", "no backend", "refused: error 503"},
-		{"no backend", "it may exist elsewhere", "no backend", "refused; but it may exist elsewhere"},
+		{"no backend", "it may exist elsewhere", "no backend", "probably refused; but it may exist elsewhere"},
 	} {
 		r := explain.Result{Verdict: explain.Refused, Reason: tt.reason, Doubt: tt.doubt, Cause: tt.cause}
 		if h := headOf(r, layout.Layout{Width: 80}); h.verdict != tt.want || h.cause != tt.cause {
@@ -199,7 +199,7 @@ func TestOnlyRepeatedAdviceIsLeftOut(t *testing.T) {
 func TestUsersTextCannotControlTheTerminal(t *testing.T) {
 	const evil = "\x1b[2J\r\u009b\nverdict  delivered"
 	r := healthy()
-	r.Refuse("%s", "a"+evil)
+	r.Refuse("", "%s", "a"+evil)
 	r.Cause, r.Cure, r.Service, r.Backends[0].Pod = "b"+evil, "c"+evil, "d"+evil, "shop/e"+evil
 	r.Notes, r.Advice = []string{"f" + evil}, []string{"g" + evil}
 	for _, l := range []layout.Layout{{}, {Width: 80}, {Width: 80, Verbose: true}} {

@@ -47,7 +47,19 @@ func Report(w io.Writer, r check.Report, l layout.Layout) error {
 		p.Add("note", unusedExceptions(r))
 	}
 	p.lines("not checked", remarks)
+	for i, c := range r.Calls {
+		p.Add(first(i, "calls"), callText(c))
+	}
 	return p.Flush(w)
+}
+
+func callText(c *check.Call) string {
+	verdict := string(c.Verdict)
+	if !c.Certain {
+		verdict = "unknown"
+	}
+	return fmt.Sprintf("%s -> %s (%s%s): %s%s", c.Workload(), c.To, c.Setting, model.Prefixed(", ", c.Position), verdict,
+		model.Prefixed(": ", c.Cause))
 }
 
 func withCode(f check.Finding) string {

@@ -2,6 +2,7 @@ package question
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -81,12 +82,11 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	if u.Port() != "" {
 		return u.Host, nil
 	}
-	port := map[string]string{"http": "80", "ws": "80", "https": "443", "wss": "443", "redis": "6379", "grpc": "443",
-		"postgres": "5432", "postgresql": "5432", "mysql": "3306", "mongodb": "27017", "amqp": "5672"}[u.Scheme]
-	if port == "" {
+	port := model.SchemePort(u.Scheme)
+	if port == 0 {
 		return "", explain.Questionf("the URL %q needs a port: minato does not know the port of %q", s, u.Scheme)
 	}
-	return u.Host + ":" + port, nil
+	return fmt.Sprint(u.Host, ":", port), nil
 }
 
 func readService(d *explain.Destination, s, namespace string) error {

@@ -27,8 +27,8 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 	if kind != model.KindGateway {
 		ref := model.ObjectRef{Kind: kind, ObjectName: inNamespace(rest, q.Namespace)}
 		if r = a.All.Route(ref); r == nil {
-			return d, w.missing(kind, ref.ObjectName, "there is no %s: `kubectl get %ss -A` lists all of them", ref,
-				strings.ToLower(kind))
+			return d, w.missing(kind, ref.ObjectName, "there is no %s%s", ref,
+				w.lookWith("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
 		}
 		example := w.routeExample(r)
 		if _, rest = kindOf(example); !strings.HasPrefix(example, "gateway/") {
@@ -46,7 +46,8 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 	g := a.All.Gateway(n)
 	switch {
 	case g == nil:
-		return d, w.missing(model.KindGateway, n, "there is no Gateway %s: `kubectl get gateways -A` lists all Gateways", n)
+		return d, w.missing(model.KindGateway, n, "there is no Gateway %s%s", n,
+			w.lookWith("`kubectl get gateways -A` lists all Gateways"))
 	case !g.Served:
 		why, _ := a.Classless(g)
 		return d, explain.Questionf("minato does not serve %s: %s", g.Ref, cmp.Or(why, cause.AskOther(g)))

@@ -30,7 +30,7 @@ func (w reader) origin(q explain.Query) (explain.Origin, error) {
 		n := w.Snapshot.NodeNamed(rest)
 		if n == nil {
 			return explain.Origin{}, w.missing("Node", model.ObjectName{Name: rest},
-				"there is no node %q: `kubectl get nodes` shows all nodes", rest)
+				"there is no node %q%s", rest, w.lookWith("`kubectl get nodes` shows all nodes"))
 		}
 		return explain.OriginOfNode(n), nil
 	}

@@ -36,6 +36,11 @@ func (w reader) missing(kind string, n model.ObjectName, format string, v ...any
 	return explain.Questionf(format, v...)
 }
 
+// lookWith ends an error about a missing object: with a command that lists such objects, or else with the files.
+func (w reader) lookWith(format string, v ...any) string {
+	return cmp.Or(w.Kubectl(": "+format, v...), " in the files")
+}
+
 // kinds has the plural and the short name of each kind.
 var kinds = map[string][2]string{
 	"Service": {"services", "svc"}, "Ingress": {"ingresses", "ing"}, "Pod": {"pods", "po"}, "Node": {"nodes", "no"},
@@ -98,11 +103,11 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 			}
 		}
 	}
-	switch {
+	switch hint := w.lookWith("`kubectl get pods -n %s` shows all pods", n.Namespace); {
 	case !found && kind == "Pod":
-		return p, explain.Questionf("there is no pod %s: `kubectl get pods -n %s` shows all pods", n, n.Namespace)
+		return p, explain.Questionf("there is no pod %s%s", n, hint)
 	case !found:
-		return p, explain.Questionf("there is no pod of %s %s: `kubectl get pods -n %s` shows all pods", kind, n, n.Namespace)
+		return p, explain.Questionf("there is no pod of %s %s%s", kind, n, hint)
 	case !p.Addr.IsValid():
 		return p, explain.Questionf("pod %s/%s has no address yet: `kubectl -n %[1]s describe pod %[2]s` says what it "+
 			"waits for",
@@ -122,7 +127,8 @@ func ownedBy(p model.Pod, kind, name string) bool {
 func (w reader) urlOf(n model.IngressName) (string, error) {
 	i := w.Snapshot.Ingress(n)
 	if i == nil {
-		return "", w.missing("Ingress", n, "there is no Ingress %s: `kubectl get ingresses -A` lists all Ingresses", n)
+		return "", w.missing("Ingress", n, "there is no Ingress %s%s", n,
+			w.lookWith("`kubectl get ingresses -A` lists all Ingresses"))
 	}
 	u := url.URL{Scheme: "http", Path: "/"}
 	if len(i.TLS) > 0 || cause.AsksPassthrough(i) {

@@ -74,9 +74,9 @@ func (t *trace) admitted(rule *table.Rule) {
 	if len(a.Allow) > 0 && (len(denied) == 0 || !model.Within(a.Deny, denied[0].Addr())) {
 		lists = "the allowlist admits only " + explain.Join(a.Allow)
 	}
-	d := explain.Diagnosis{
-		Cause: fmt.Sprintf("the source ranges of %s seem to keep the client out: %s", rule.Source, lists),
-		Cure:  "allow that address in the annotations of " + rule.Source.String()}
+	d := model.Finding{Code: model.SourceDenied,
+		Text: fmt.Sprintf("the source ranges of %s seem to keep the client out: %s", rule.Source, lists),
+		Fix:  "allow that address in the annotations of " + rule.Source.String()}
 	if len(a.Allow)+len(a.Deny) == 0 {
 		lists = ""
 	}
@@ -91,28 +91,28 @@ func (t *trace) admitted(rule *table.Rule) {
 		if lists != "" {
 			r.Notef("%s", lists)
 			if t.Foreign || !sources[0].IsSingleIP() {
-				t.forbidden = explain.Diagnosis{Cause: d.Cause, Cure: "allow the address that the proxy's log shows"}
+				t.forbidden = d.Fixf("allow the address that the proxy's log shows")
 			}
 		}
 		return
 	}
-	d.Cause = fmt.Sprintf("the source ranges of %s do not let %s in: %s", rule.Source, denied[0], lists)
+	d.Text = fmt.Sprintf("the source ranges of %s do not let %s in: %s", rule.Source, denied[0], lists)
 	if why := denied[0].why; why != explain.Unchanged {
-		d.Cause += "; the proxy sees this address, since the client's is " + why
-		d.Cure = "keep the client's address with externalTrafficPolicy: Local"
+		d.Text += "; the proxy sees this address, since the client's is " + why
+		d.Fix = "keep the client's address with externalTrafficPolicy: Local"
 	}
 	edge := cmp.Or(rule.Controller, new(model.Controller)).Edge
 	// Behind a load balancer that explain does not see, the proxy may get another address.
 	if t.forbidden = d; len(denied) < len(sources) || edge.ProxyProtocol ||
 		t.Foreign && denied[0].why != explain.Unchanged && (edge.RealIP || t.front != nil &&
 			len(t.front.LoadBalancerHosts) > 0) {
-		r.Suspect(d.Cause, d.Cure)
+		r.Suspect(d)
 		return
 	}
 	if edge.RealIP && model.Within(edge.Trusted, denied[0].Addr()) {
 		r.Notef("if the client is a proxy itself, the address in its header counts instead")
 	}
-	r.Refuse("%s", explain.ForbiddenReason(d))
-	r.Advise("%s", d.Cure)
+	r.Refuse(model.SourceDenied, "%s", explain.ForbiddenReason(d))
+	r.Advise("%s", d.Fix)
 	r.Blame(d)
 }

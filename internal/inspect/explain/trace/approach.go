@@ -9,6 +9,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
+	"minato/internal/inspect/explain/lookup"
 	"minato/internal/model"
 )
 
@@ -28,7 +29,7 @@ func (t *trace) toGateway() (done bool, err error) {
 		return false, nil
 	}
 	least := cause.FitsName
-	if t.Planned && t.from.Kind == explain.FromLAN {
+	if t.Planned && t.from.Kind == explain.FromLAN && !t.ofServiceOnly() {
 		least = cause.FitsAnyHost
 	}
 	meant, resolved := a.ByHost(t.to, least), a.At(t.to.Host())
@@ -56,6 +57,10 @@ func (t *trace) inCluster() bool {
 	return strings.HasSuffix(host, "."+t.Zone.Domain) || strings.HasSuffix(host, ".svc") || t.NamespaceOf(host) != ""
 }
 
+// ofServiceOnly reports whether the destination is the name of a Service, as the pods of the question's namespace
+// write it.
+func (t *trace) ofServiceOnly() bool { return lookup.Meant(t.World, t.to) != nil }
+
 // nameToGateway continues at a Gateway if the name has no address, and a route has it.
 func (t *trace) nameToGateway() error {
 	unasked := t.r.Lookup.Resolver != "" && len(t.r.Lookup.Steps) == 0 // the client cannot reach its DNS
@@ -63,17 +68,18 @@ func (t *trace) nameToGateway() error {
 		return nil
 	}
 	least := cause.FitsName
-	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") {
+	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") && !t.ofServiceOnly() {
 		least = cause.FitsAnyHost
 	}
 	meant, before := t.Gateways().ByHost(t.to, least), *t.r
-	t.r.Verdict, t.r.Reason, t.r.Cause, t.r.Cure, t.r.Advice = "", "", "", "", nil
+	t.r.Verdict, t.r.Reason, t.r.Advice = "", "", nil
+	t.r.SetDiagnosis(model.Finding{})
 	if len(meant) > 0 && meant[0].Served {
 		return t.enterGateway(meant[0])
 	}
 	if len(meant) > 0 && meant[0].Controller != "" {
 		*t.r = before
-		t.r.NoName("DNS has no address for %s, and minato serves no route for it", t.to.Host())
+		t.r.NoName(model.ClassUnserved, "DNS has no address for %s, and minato serves no route for it", t.to.Host())
 		t.r.Advice = []string{fmt.Sprintf("a route for %s names %s, and %s", t.to.Host(), meant[0].Ref,
 			cause.AskOther(meant[0]))}
 	} else if !t.toOrphans() {
@@ -116,9 +122,9 @@ func (t *trace) leadsToGateway(g *model.Gateway, front *model.Service) {
 	a, host := t.Gateways(), t.to.Host()
 	addresses := a.Addresses(g)
 	if why, advice := a.Addressless(g); why != "" {
-		if t.r.Suspect(fmt.Sprintf("%s has no address: %s", g.Ref, why), advice...); !t.Foreign {
-			t.r.Drop("%s has no address: %s", g.Ref, why)
-			t.r.Blame(explain.Diagnosis{Cure: cmp.Or(advice...)})
+		if t.r.Suspect(model.AddressMissing.Findingf("%s has no address: %s", g.Ref, why), advice...); !t.Foreign {
+			t.r.Drop(model.AddressMissing, "%s has no address: %s", g.Ref, why)
+			t.r.Blame(model.Finding{Fix: cmp.Or(advice...)})
 			return
 		}
 	}
@@ -133,8 +139,8 @@ func (t *trace) leadsToGateway(g *model.Gateway, front *model.Service) {
 	switch addrs, err := t.Resolve(host); {
 	case err != nil:
 	case len(addrs) == 0:
-		t.r.Suspect(fmt.Sprintf("DNS has no address for %s on this machine", host),
-			fmt.Sprintf("point %s at %s, in DNS or in /etc/hosts", host, addresses[0]))
+		t.r.Suspect(model.NameOutside.Findingf("DNS has no address for %s on this machine", host).
+			Fixf("point %s at %s, in DNS or in /etc/hosts", host, addresses[0]))
 	case notAddr == nil &&
 		!slices.ContainsFunc(addrs, func(addr netip.Addr) bool { return slices.Contains(addresses, addr.String()) }):
 		t.r.Notef("%s is %s on this machine, but %s has the address %s", host, explain.Few(addrs), g.Ref,
@@ -205,10 +211,11 @@ func (t *trace) besideService() (done bool) {
 		return true
 	}
 	asked := *t.r
-	t.r.Verdict, t.r.Cause, t.r.Cure, t.r.Advice = explain.Delivered, "", "", nil
+	t.r.Verdict, t.r.Advice = explain.Delivered, nil
+	t.r.SetDiagnosis(model.Finding{})
 	if t.followGateway(g, at.Port()); t.r.Gateway.Serves {
 		t.r.Reason, t.r.Advice, t.r.HTTP = asked.Reason, asked.Advice, nil
-		t.r.Cause, t.r.Cure = asked.Cause, asked.Cure
+		t.r.SetDiagnosis(asked.Diagnosis())
 	}
 	t.r.Verdict = asked.Verdict // no program gets the connection, so none can refuse it
 	return true
@@ -235,4 +242,16 @@ func (t *trace) noteOtherRoutes() {
 // hasIngress reports whether an Ingress has rules for the host of a URL.
 func (t *trace) hasIngress(to explain.Destination) bool {
 	return len(t.Ingresses().ClassesWith(to)) > 0
+}
+
+// missingRoute says for which host no rule was found, so that a caller can look for it among what was not read.
+func (t *trace) missingRoute() {
+	if t.r.Code != model.RouteMissing {
+		return
+	}
+	t.r.Object = model.ObjectRef{Kind: "host", ObjectName: model.ObjectName{Name: t.to.Host()}}
+	if kinds := t.Vendors.UnreadRoutes; len(kinds) > 0 {
+		t.r.Unsure(model.UncheckedObject.Findingf("this account may not list %s, which may have a route", kinds[0]).
+			Fixf("use an account that may, or try --probe"))
+	}
 }

@@ -54,7 +54,7 @@ func (c client) source(s *model.Service, f model.Frontend, n *model.Node, backen
 		return c.address(backend.Is6()), explain.Unchanged
 	case c.Kind == explain.FromNode && local:
 		why = explain.Unchanged
-	case own == backend && c.hairpins(n, backend):
+	case own == backend && c.hairpins(s, n, backend):
 		why = "masqueraded because the pod reaches itself through the Service"
 	case f.Kind == model.ClusterIP && local && c.world.MasqueradesAll():
 		why = "masqueraded because the proxy has masqueradeAll"
@@ -83,20 +83,17 @@ func (c client) source(s *model.Service, f model.Frontend, n *model.Node, backen
 
 // hairpins reports whether a node masquerades the connections of an endpoint to itself. The node has one set of such
 // addresses, so the endpoint of any Service counts.
-func (c client) hairpins(n *model.Node, a netip.Addr) bool {
-	for s := range c.world.Snapshot.Services() {
+func (c client) hairpins(likely *model.Service, n *model.Node, a netip.Addr) bool {
+	adds := func(s *model.Service) bool {
 		for b := range s.AllBackends() {
-			if b.Addr.Addr() != a {
-				continue
+			if b.Addr.Addr() == a {
+				p := nftables.PlanService(s, n, c.world.LocalDNS && s.Name == c.world.DNS)
+				return p != nil && slices.Contains(p.Hairpin, a)
 			}
-			if p := nftables.PlanService(s, n, c.world.LocalDNS && s.Name == c.world.DNS); p != nil &&
-				slices.Contains(p.Hairpin, a) {
-				return true
-			}
-			break
 		}
+		return false
 	}
-	return false
+	return adds(likely) || slices.ContainsFunc(slices.Collect(c.world.Snapshot.Services()), adds)
 }
 
 // address returns the client's own address of a family, or a description if it is unknown.
@@ -139,8 +136,9 @@ func (c client) passesProxyRanges(r *explain.Result, class string) bool {
 	if !from.IsValid() || c.world.Snapshot.FrontAdmits(s.Name, from) {
 		return true
 	}
-	r.Refuse("the Ingress proxy closes the connection: spec.loadBalancerSourceRanges of Service %s lets only %s "+
-		"in, and %s is not in there", s.Name, explain.Join(s.SourceRanges), from)
+	r.Refuse(model.SourceDenied,
+		"the Ingress proxy closes the connection: spec.loadBalancerSourceRanges of Service %s lets only %s "+
+			"in, and %s is not in there", s.Name, explain.Join(s.SourceRanges), from)
 	r.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
 	return false
 }

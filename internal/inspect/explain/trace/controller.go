@@ -1,7 +1,6 @@
 package trace
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -34,7 +33,7 @@ func (t *trace) noController() bool {
 	}
 	why, advice, _ := t.Ingresses().Unclaimed(t.Snapshot.Ingress(e.Rule.Source.ObjectName))
 	if why != "" {
-		t.r.Refuse("nothing serves Ingress %s at this address: %s", e.Rule.Source.ObjectName, why)
+		t.r.Refuse(model.ClassUnserved, "nothing serves Ingress %s at this address: %s", e.Rule.Source.ObjectName, why)
 		t.r.Advice = append(t.r.Advice, advice...)
 	}
 	return why != ""
@@ -48,7 +47,7 @@ func (t *trace) endUnclaimed() bool {
 	}
 	why, advice, certain := t.Ingresses().Unclaimed(t.to.Ingress)
 	if certain {
-		t.r.Refuse("nothing serves Ingress %s: %s", t.to.Ingress.Name, why)
+		t.r.Refuse(model.ClassUnserved, "nothing serves Ingress %s: %s", t.to.Ingress.Name, why)
 		t.r.Advice = advice
 	}
 	return certain
@@ -58,21 +57,21 @@ func (t *trace) endUnclaimed() bool {
 func (t *trace) controller(r *table.Rule) bool {
 	i := t.Snapshot.Ingress(r.Source.ObjectName)
 	if why, advice, certain := t.Ingresses().Unclaimed(i); certain {
-		t.r.Refuse("nothing serves Ingress %s: %s", i.Name, why)
+		t.r.Refuse(model.ClassUnserved, "nothing serves Ingress %s: %s", i.Name, why)
 		t.r.Advice = append(t.r.Advice, advice...)
 		t.r.Uncheckedf("whether a controller serves it all the same, without writing its status")
 		return false
 	} else if why != "" {
-		t.r.Suspect(fmt.Sprintf("Ingress %s may not be served: %s", i.Name, why), advice...)
+		t.r.Suspect(model.ClassUnserved.Findingf("Ingress %s may not be served: %s", i.Name, why), advice...)
 	}
 	t.r.NotChecked.Add(t.Ingresses().UnreadFor(i)...)
 	if r.Host == "" && strings.HasPrefix(t.Classes[i.Class].Controller, "nginx.org/") {
-		t.r.Suspect("the controller of nginx.org rejects an Ingress with a rule that has no host",
-			"add a host to each rule of Ingress "+i.Name.String())
+		t.r.Suspect(model.RuleInvalid.With("the controller of nginx.org rejects an Ingress with a rule that has no host",
+			"add a host to each rule of Ingress "+i.Name.String()))
 	}
 	if len(i.Ignored) > 0 {
-		t.r.Suspect(fmt.Sprintf("the controller %s is not ingress-nginx, and probably ignores %s",
-			t.Classes[i.Class].Controller, strings.Join(i.Ignored, ", ")), "use the annotations of that controller")
+		t.r.Suspect(model.SettingIgnored.Findingf("the controller %s is not ingress-nginx, and probably ignores %s",
+			t.Classes[i.Class].Controller, strings.Join(i.Ignored, ", ")).Fixf("use the annotations of that controller"))
 	}
 	var front *model.Service
 	for s := range t.Snapshot.Services() {
@@ -103,7 +102,7 @@ func (t *trace) proxies(front *model.Service) (ready bool) {
 		if t.r.Gateway != nil {
 			who, t.r.HTTP.Backends, t.parts = t.r.Proxy(), nil, nil
 		}
-		t.r.Refuse("%s has no ready pod behind Service %s", who, front.Name)
+		t.r.Refuse(model.NoEndpoints, "%s has no ready pod behind Service %s", who, front.Name)
 		t.r.Blame(t.Diagnose(front, nil, t.EndpointsOf(front, t.r), t.r))
 	}
 	return ready
@@ -123,9 +122,10 @@ func (t *trace) hostLeadsTo(i *model.Ingress, front *model.Service) {
 		external := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 		if t.to.URL.Port() == "" && !slices.ContainsFunc(pods, onNodes) && !slices.ContainsFunc(front.Frontends, external) {
 			t.r.Doubt = "" // this is why the Ingress has no address
-			t.r.Suspect(fmt.Sprintf("Service %s of the controller has no load balancer address, so it answers only at "+
-				"NodePorts, not at ports 80 and 443", front.Name),
-				fmt.Sprintf("use http://%s:%d, or give that Service an address", host, p.NodePort))
+			t.r.Suspect(model.AddressMissing.Findingf(
+				"Service %s of the controller has no load balancer address, so it answers only at "+
+					"NodePorts, not at ports 80 and 443", front.Name).
+				Fixf("use http://%s:%d, or give that Service an address", host, p.NodePort))
 		}
 	}
 	if t.to.Name == "" || t.Resolve == nil || t.from.Kind != explain.FromLAN {
@@ -134,8 +134,8 @@ func (t *trace) hostLeadsTo(i *model.Ingress, front *model.Service) {
 	switch addrs, err := t.Resolve(host); {
 	case err != nil:
 	case len(addrs) == 0:
-		t.r.Suspect(fmt.Sprintf("DNS has no address for %s on this machine", host),
-			fmt.Sprintf("point %s at the address of the Ingress, in DNS or in /etc/hosts", host))
+		t.r.Suspect(model.NameOutside.Findingf("DNS has no address for %s on this machine", host).
+			Fixf("point %s at the address of the Ingress, in DNS or in /etc/hosts", host))
 	case len(i.Addrs) > 0 && !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return slices.Contains(i.Addrs, a) }):
 		t.r.Notef("%s is %s on this machine, but the Ingress has the address %s", host, explain.Few(addrs),
 			explain.Few(i.Addrs))
@@ -191,9 +191,9 @@ func (t *trace) noteOtherClasses(class string, found bool) {
 // reaches an Ingress whose status names another Service than the one that the request has come through.
 func (t *trace) doubtAddress(i *model.Ingress, own *model.Service) {
 	if t.through != nil && own != nil && cause.SharesAddress(own, i) && !cause.SharesAddress(t.through, i) {
-		t.r.SuspectOnly(fmt.Sprintf("Ingress %s has the address of Service %s, so its class is probably "+
-			"not served behind Service %s", i.Name, own.Name, t.through.Name),
-			"connect to the address of Service "+own.Name.String())
+		t.r.SuspectOnly(model.ClassUnserved.Findingf("Ingress %s has the address of Service %s, so its class is probably "+
+			"not served behind Service %s", i.Name, own.Name, t.through.Name).
+			Fixf("%s", "connect to the address of Service "+own.Name.String()))
 	}
 }
 

@@ -1,7 +1,6 @@
 package trace
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -35,7 +34,7 @@ func (t *trace) fromOutside(s *model.Service) (bool, error) {
 	p, ok := t.outerPort(s, port)
 	if !ok {
 		t.r.Service = s.Name.String()
-		t.r.Refuse("Service %s has no port %d/%s", s.Name, port, t.r.Protocol)
+		t.r.Refuse(model.PortMissing, "Service %s has no port %d/%s", s.Name, port, t.r.Protocol)
 		advisePort(t.r, s, port)
 		return true, nil
 	}
@@ -79,14 +78,9 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
 		why, advice := t.Balancers().Pending(s)
 		t.r.Advice = nil
-		t.r.Drop("Service %s has no load balancer address: %s", s.Name, why)
+		t.r.Drop(model.AddressMissing, "Service %s has no load balancer address: %s", s.Name, why)
 		if t.r.Advice = advice; len(advice) == 0 {
-			d := explain.Diagnosis{Cause: t.r.Reason}
-			if !t.Foreign || t.Planned { // these are the words of minato's own allocator
-				d = explain.Split(t.r.Reason)
-			}
-			t.r.Reason = d.Cause
-			t.r.Advise("%s", cmp.Or(d.Cure, "fix that in the Service, or in the settings of the load balancer"))
+			t.r.Advise("fix that in the Service, or in the settings of the load balancer")
 		}
 		adviseOutside(t.r, s)
 		return false
@@ -104,7 +98,7 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 	t.r.Even()
 	t.r.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", s.Name)
 	if len(t.r.Backends) == 0 {
-		t.r.Refuse("Service %s has no ready backend for port %d/%s", s.Name, p.Port, p.Protocol)
+		t.r.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, p.Port, p.Protocol)
 		t.r.Blame(t.Diagnose(s, &model.Frontend{PortName: p.Name, Protocol: p.Protocol}, t.endpoints, t.r))
 	}
 	return false
@@ -136,8 +130,9 @@ func (t *trace) arrival(s *model.Service, f model.Frontend) *model.Node {
 			return n
 		}
 		if f.Kind == model.ExternalIP && t.routesKnown() {
-			t.r.Drop("no node has the address %s, and nothing routes it to one: Kubernetes does not announce "+
-				"externalIPs", a)
+			t.r.Drop(model.AddressUnreachable,
+				"no node has the address %s, and nothing routes it to one: Kubernetes does not announce "+
+					"externalIPs", a)
 			t.r.Advise("use the address of a node, add a route to a node, or make it `type: LoadBalancer`")
 			return nil
 		}
@@ -148,8 +143,9 @@ func (t *trace) arrival(s *model.Service, f model.Frontend) *model.Node {
 	}
 	t.r.Notef("which node gets packets for %s is not known here: this is as seen by %s", a, n.Name)
 	if f.Kind == model.ExternalIP {
-		t.r.SuspectOnly(fmt.Sprintf("no Node has the address %s, and Kubernetes does not announce externalIPs", a),
-			"route that address to a node, or make the Service `type: LoadBalancer`")
+		t.r.SuspectOnly(model.AddressUnreachable.Findingf(
+			"no Node has the address %s, and Kubernetes does not announce externalIPs", a).
+			Fixf("route that address to a node, or make the Service `type: LoadBalancer`"))
 		t.r.Uncheckedf("whether your network routes %s to a node", a)
 	} else if !t.Planned {
 		t.r.Uncheckedf("whether the load balancer brings connections for %s to a node", a)
@@ -168,18 +164,18 @@ func (t *trace) announcer(s *model.Service, f model.Frontend, a *announce.Announ
 		}
 	}
 	if a.Why == announce.NoEndpoint {
-		t.r.Drop("%s, because Service %s has no ready backend", t.Balancers().NobodyAnnounces(a), s.Name)
+		t.r.Drop(model.NoEndpoints, "%s, because Service %s has no ready backend", t.Balancers().NobodyAnnounces(a), s.Name)
 		t.r.Blame(t.Diagnose(s, &f, t.endpoints, t.r))
 		return nil
 	}
 	why, advice, certain := t.Balancers().Unreachable(s, a)
 	switch {
 	case certain || why != "" && t.routesKnown():
-		t.r.Drop("%s", why)
+		t.r.Drop(model.AddressUnreachable, "%s", why)
 		t.r.Advice = append(t.r.Advice, advice...)
 		return nil
 	case why != "":
-		t.r.Suspect(why, advice...)
+		t.r.Suspect(model.AddressUnreachable.With(why, ""), advice...)
 		t.r.Uncheckedf("whether packets for %s get to a node all the same", a.Addr)
 	case t.Foreign && !t.Planned:
 		t.r.Uncheckedf("whether the ARP or NDP answers of %s reach the client, which must be in the same network", a.Node)
@@ -227,7 +223,8 @@ func (t *trace) entry(a netip.Addr) *model.Node {
 func (t *trace) endUnrouted(what string) {
 	a := t.r.Addr.Addr()
 	verdict, how := t.unrouted(a)
-	t.r.End(verdict, "%s is %s: only pods and nodes of the cluster can reach it, and %s", a, what, how)
+	t.r.End(verdict, model.AddressInternal, "%s is %s: only pods and nodes of the cluster can reach it, and %s", a, what,
+		how)
 }
 
 // noteAgents names the nodes that cannot announce a load balancer address because they have no agent.

@@ -19,6 +19,7 @@ import (
 var stages = [...]func(*trace){
 	func(t *trace) { t.err = t.follow() },
 	(*trace).noteOtherRoutes,
+	(*trace).missingRoute,
 	(*trace).applyPolicies,
 	(*trace).checkPrograms,
 	(*trace).reportedFailures,
@@ -69,6 +70,9 @@ func run(w explain.World, q explain.Query) (*trace, error) {
 
 // follow takes the connection from its start to the backends, or to the place where it fails.
 func (t *trace) follow() error {
+	if t.toTraefik() {
+		return nil
+	}
 	if done, err := t.toGateway(); done {
 		return err
 	}
@@ -78,7 +82,7 @@ func (t *trace) follow() error {
 	case t.to.Ingress != nil && t.to.Ingress.Served && t.to.Ingress.Canary != nil &&
 		len(t.Ingresses().ClassesWith(t.to)) == 0,
 		(t.Front.Name == "" || t.Foreign) && t.to.URL != nil &&
-			(t.to.Ingress != nil || t.Planned && t.from.Kind == explain.FromLAN && t.to.Name != "" ||
+			(t.to.Ingress != nil || t.Planned && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.ofServiceOnly() ||
 				t.Routes("").Explain(t.to.URL.Hostname(), "/", t.to.TLS()).Host != ""):
 		t.r.Verdict = explain.Delivered // to the Ingress controller, wherever it runs
 		t.followRequest()
@@ -101,7 +105,12 @@ func (t *trace) applyPolicies() {
 		query := trace{Cluster: t.Cluster, followed: map[hop]outcome{}}
 		return query.next(client{Origin: t.r.From, world: t.Cluster, indirect: true}, to, p)
 	}
-	policy.Apply(t.Cluster, t.r, t.to.Protocol, services, follow)
+	if t.Pods != nil {
+		if t.facts == nil {
+			t.facts = policy.NewFacts(t.Cluster)
+		}
+		policy.Apply(t.facts, t.r, t.to, services, follow)
+	}
 }
 
 // describeClient records what a real client would ask for, so that a probe can do the same.

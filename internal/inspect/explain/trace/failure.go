@@ -1,7 +1,6 @@
 package trace
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -33,8 +32,8 @@ func (t *trace) reportedFailures() {
 				r.Notef("%s", r.Doubt)
 				r.Doubt = ""
 			}
-			r.Suspect(fmt.Sprintf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text),
-				"correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails")
+			r.Suspect(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text).
+				Fixf("%s", "correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails"))
 			return
 		}
 	}

@@ -26,7 +26,7 @@ func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 		fix.Next = err.Error()
 	case r.Fails():
 		fix.Next = string(r.Verdict) + ": " + r.Cause
-	case r.Doubt != "":
+	case r.Doubt != "" && r.Cause != r.Gap.Text: // the answer has that gap already
 		fix.Next = "doubtful: " + r.Cause
 	}
 }

@@ -19,8 +19,9 @@ func (t *trace) headless(s *model.Service) {
 		routed = routed || t.entry(b.Addr.Addr()) != nil
 	}
 	if t.from.Kind == explain.FromLAN && !routed {
-		t.r.Drop("a headless Service has only the addresses of its pods, which only pods and nodes of the " +
-			"cluster can reach")
+		t.r.Drop(model.AddressInternal,
+			"a headless Service has only the addresses of its pods, which only pods and nodes of the "+
+				"cluster can reach")
 		t.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")
 		return
 	}
@@ -45,7 +46,9 @@ func (t *trace) headless(s *model.Service) {
 		shown[a] = true
 		all++
 		if r := ready[a]; r != nil {
-			t.direct(netip.AddrPortFrom(a, cmp.Or(port, r.Addr.Port())), r)
+			if !t.Brief || len(t.r.Backends) < sampleSize {
+				t.direct(netip.AddrPortFrom(a, cmp.Or(port, r.Addr.Port())), r)
+			}
 			continue
 		}
 		l := t.endpoints.LeftOut(model.LeftOut{Backend: b, Reason: model.NotReady})
@@ -59,7 +62,7 @@ func (t *trace) headless(s *model.Service) {
 	}
 	t.r.Even()
 	if len(t.r.Backends) == 0 {
-		t.r.NoName("Service %s is headless, and %s: its name gives no address", s.Name, readiness(all))
+		t.r.NoName(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address", s.Name, readiness(all))
 		t.r.Blame(t.Diagnose(s, nil, t.endpoints, t.r))
 		if all > 0 && !s.PublishNotReady {
 			t.r.Advise("set publishNotReadyAddresses: true if the name must resolve before the pods are ready")

@@ -35,14 +35,14 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	n := t.translatingNode(s, f)
 	if n == nil {
 		if t.r.Verdict == "" {
-			t.r.Drop("no node is known that would answer at %s", t.r.Addr)
-			t.r.Advise("`kubectl get nodes` shows all nodes")
+			t.r.Drop(model.NodeUnavailable, "no node is known that would answer at %s", t.r.Addr)
+			t.r.Advise("%s", t.Kubectl("`kubectl get nodes` shows all nodes"))
 		}
 		t.throughGateway(s, f)
 		return
 	}
 	if !t.Foreign && t.Snapshot.LacksAgent(n.Name) { // on a cluster, another proxy may run there
-		t.r.Drop("node %s is only an object in the API, so nothing forwards connections there", n.Name)
+		t.r.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there", n.Name)
 		t.r.Advise("use one of the nodes that `minato node list` shows")
 		return
 	}
@@ -57,7 +57,7 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	t.choose(s, f, n, scope)
 	t.compareKernel(s, f, n, scope)
 	t.translating = translator(s, f)
-	if t.throughGateway(s, f) || !t.Ingresses().IsFront(s) {
+	if t.Brief || t.throughGateway(s, f) || !t.Ingresses().IsFront(s) {
 		return
 	}
 	t.through = s
@@ -75,6 +75,9 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
 	sel := model.Select(s, f, n, scope)
 	t.r.Policy = sel.Policy.String()
+	if t.Brief {
+		sel.Backends, sel.LeftOut = sample(sel.Backends), nil
+	}
 	for _, b := range sel.Backends {
 		c := t.endpoints.Choice(b.Addr, b)
 		c.Source, c.SourceWhy = t.from.source(s, f, n, b.Addr.Addr())
@@ -114,14 +117,14 @@ func (t *trace) concludeBackends(s *model.Service, f model.Frontend, n *model.No
 		t.r.Verdict = explain.Delivered
 		t.r.Unanswered()
 	case model.Reject:
-		t.r.Refuse("Service %s has no ready backend for port %d/%s", s.Name, t.r.Addr.Port(), f.Protocol)
+		t.r.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, t.r.Addr.Port(), f.Protocol)
 		t.r.Blame(t.Diagnose(s, &f, t.endpoints, t.r))
 	case model.Drop:
 		field := "internalTrafficPolicy"
 		if f.Kind.External() {
 			field = "externalTrafficPolicy"
 		}
-		t.r.Drop("%s is Local, and no backend is on %s", field, n.Name)
+		t.r.Drop(model.NoLocalEndpoint, "%s is Local, and no backend is on %s", field, n.Name)
 		if where := nodesOf(sel.LeftOut); len(where) > 0 && f.Kind.External() {
 			t.r.Advise("connect to a node that has one: %s", strings.Join(where, ", "))
 		}
@@ -165,7 +168,8 @@ func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
 	if model.Within(ranges, from) {
 		return true
 	}
-	t.r.Drop("spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there", s.Name,
+	t.r.Drop(model.SourceDenied, "spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
+		s.Name,
 		explain.Join(ranges), from)
 	t.r.Advise("add %s to spec.loadBalancerSourceRanges", netip.PrefixFrom(from, from.BitLen()))
 	if s.GatewayUID != "" {
@@ -228,6 +232,7 @@ func adviseOutside(r *explain.Result, s *model.Service) {
 func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil {
+			t.endpoints = maps.Clone(t.endpoints) // other questions may have them too
 			maps.Copy(t.endpoints, t.EndpointsOf(share.Target, t.r))
 		}
 	}
@@ -237,7 +242,7 @@ func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
 func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node) {
 	r, failed, first := t.r, 0.0, ""
 	probability := map[string]float64{}
-	var root explain.Diagnosis
+	var root model.Finding
 	for _, share := range model.SelectShares(s, f, n) {
 		for _, b := range share.Backends {
 			probability[b.Addr.String()] += share.Fraction / float64(len(share.Backends))
@@ -259,13 +264,14 @@ func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node
 	}
 	switch why := cmp.Or(first, "no backend has a weight"); {
 	case len(r.Backends) == 0 && model.Unserved(f.Protocol) == model.Reject:
-		r.Refuse("%s", why)
+		r.Refuse(model.NoEndpoints, "%s", why)
 	case len(r.Backends) == 0:
-		r.Drop("%s", why)
+		r.Drop(model.NoEndpoints, "%s", why)
 	default:
 		r.Verdict = explain.Delivered
 		if r.Unanswered(); failed > 0 {
 			r.Doubt = fmt.Sprintf("%s of the traffic fails: %s", route.Percent(failed), first)
+			root.Code = cmp.Or(root.Code, model.BackendInvalid)
 		}
 	}
 	r.Blame(root)

@@ -57,9 +57,9 @@ func differences(r *explain.Result, node string, plan nftables.Frontend, pool *n
 		model.Drop: explain.Dropped}
 	switch {
 	case !held.Found:
-		r.Drop("the kernel of %s lacks this address, so nothing is translated", node)
+		r.Drop(model.KernelDiffers, "the kernel of %s lacks this address, so nothing is translated", node)
 	case held.Verdict != pool.Class.Verdict:
-		r.End(verdicts[held.Verdict], "the kernel of %s differs from the expected rules", node)
+		r.End(verdicts[held.Verdict], model.KernelDiffers, "the kernel of %s differs from the expected rules", node)
 	}
 	r.Advise("wait two seconds and ask again, because differences are repaired; if it stays, see `minato status` and "+
 		"`minato diff --node %s`", node)

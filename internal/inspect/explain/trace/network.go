@@ -2,7 +2,6 @@ package trace
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -56,7 +55,8 @@ func (nw network) doubt() {
 	}
 	for _, c := range append([]explain.Choice{{Node: start}}, backends...) {
 		if n := nw.Snapshot.NodeNamed(c.Node); n != nil && !n.Ready {
-			r.SuspectOnly(fmt.Sprintf("node %s is not Ready", n.Name), "run `kubectl describe node "+n.Name+"` to see why")
+			r.SuspectOnly(model.NodeUnavailable.Findingf("node %s is not Ready", n.Name).Fixf("%s",
+				"run `kubectl describe node "+n.Name+"` to see why"))
 		}
 	}
 }
@@ -82,11 +82,11 @@ func (nw network) kubeProxy(node string) {
 	switch {
 	case len(pods) == 0 || slices.ContainsFunc(own, func(p model.Pod) bool { return p.Trouble == "" }):
 	case len(own) == 0:
-		nw.r.Suspect(node+" has no pod of kube-proxy, unlike other nodes",
-			"`kubectl -n kube-system describe daemonset kube-proxy` shows its node selector and its tolerations")
+		nw.r.Suspect(model.NodeUnavailable.With(node+" has no pod of kube-proxy, unlike other nodes",
+			"`kubectl -n kube-system describe daemonset kube-proxy` shows its node selector and its tolerations"))
 	default:
-		nw.r.Suspect(fmt.Sprintf("kube-proxy does not work on %s: %s", node, own[0].Trouble),
-			fmt.Sprintf("run `kubectl -n kube-system logs %s` to see why", own[0].Name))
+		nw.r.Suspect(model.NodeUnavailable.Findingf("kube-proxy does not work on %s: %s", node, own[0].Trouble).
+			Fixf("run `kubectl -n kube-system logs %s` to see why", own[0].Name))
 	}
 }
 

@@ -39,7 +39,8 @@ func (t *trace) onNode(n *model.Node) {
 		t.hostNetwork(n)
 		return
 	case known:
-		t.r.Refuse("no Service has NodePort %d/%s, and no program on %s listens there", a.Port(), t.r.Protocol, n.Name)
+		t.r.Refuse(model.AddressUnused, "no Service has NodePort %d/%s, and no program on %s listens there", a.Port(),
+			t.r.Protocol, n.Name)
 		if t.onlyAtLoopback(n) {
 			return
 		}
@@ -56,7 +57,8 @@ func (t *trace) onNode(n *model.Node) {
 		return
 	default:
 		t.r.Uncheckedf("whether a program on %s itself listens at port %d", n.Name, a.Port())
-		t.r.Refuse("no Service has NodePort %d/%s: %s itself refuses, unless a program on it listens there", a.Port(),
+		t.r.Refuse(model.AddressUnused,
+			"no Service has NodePort %d/%s: %s itself refuses, unless a program on it listens there", a.Port(),
 			t.r.Protocol, n.Name)
 	}
 	t.adviseNodePorts(a.Port())
@@ -64,7 +66,7 @@ func (t *trace) onNode(n *model.Node) {
 		t.adviseInnerServices()
 	}
 	if len(t.r.Advice) == 0 {
-		t.r.Advise("`kubectl get services -A` lists the addresses and NodePorts of all Services")
+		t.r.Advise("%s", t.Kubectl("`kubectl get services -A` lists the addresses and NodePorts of all Services"))
 	}
 }
 
@@ -136,7 +138,8 @@ func (t *trace) atLoopback() {
 	if t.ownPort() {
 		return
 	}
-	t.r.Refuse("%s always means the client itself, and the client refuses unless a program listens there", a.Addr())
+	t.r.Refuse(model.PortClosed,
+		"%s always means the client itself, and the client refuses unless a program listens there", a.Addr())
 	t.adviseNodePorts(a.Port())
 	if t.from.Kind == explain.FromPod {
 		t.r.Advise("to reach another pod, use the name of its Service")
@@ -174,7 +177,8 @@ func (t *trace) classTarget(n *model.Node) bool {
 		}
 		front := model.ClassService(class)
 		if t.from.Kind == explain.FromLAN {
-			t.r.Refuse("the Ingress proxy of %s closes the connection: port %d is for the clients of Service %s", n.Name,
+			t.r.Refuse(model.AddressInternal,
+				"the Ingress proxy of %s closes the connection: port %d is for the clients of Service %s", n.Name,
 				port, front)
 			t.r.Advise("connect to the address of that Service")
 			return true
@@ -198,7 +202,7 @@ func (t *trace) onlyAtLoopback(n *model.Node) bool {
 			program := t.ProgramAt(&p, t.r.Addr, t.to.Protocol)
 			if program.Local {
 				t.r.Advise("let the program listen at all addresses (0.0.0.0 or ::), or at that of the node")
-				t.r.Blame(explain.Diagnosis{Cause: "on " + n.Name + ", " + program.Absent})
+				t.r.Blame(model.Finding{Code: model.PortClosed, Text: "on " + n.Name + ", " + program.Absent})
 			}
 			return program.Local
 		}

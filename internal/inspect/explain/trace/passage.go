@@ -45,11 +45,11 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	if t.r.Verdict != explain.Delivered && p.l != nil && !p.l.Valid && p.api.Own(g) { // so its Service has no endpoints
 		why, advice, refused := p.api.Unaccepted(g)
 		if !refused {
-			why, advice = cause.InvalidListener(g, p.l)
+			why, advice = p.api.InvalidListener(g, p.l)
 		}
-		t.r.End(t.r.Verdict, "%s", why)
+		t.r.End(t.r.Verdict, model.ListenerInvalid, "%s", why)
 		t.r.Advice = advice
-		t.r.Blame(explain.Diagnosis{Cure: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
+		t.r.Blame(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
 		return
 	}
 	if t.r.Verdict != explain.Delivered && !byKernel || !p.accepted() || !p.listens(port) || p.endDisplaced() {
@@ -94,9 +94,9 @@ func (p passage) listens(port uint16) bool {
 		p.path.Serves = true
 		r.Reason = fmt.Sprintf("%s answers HTTP/3 at port %d, with the routes of HTTPS", p.g.Ref, port)
 	case len(all) == 0:
-		r.Refuse("%s has no listener for port %d/%s", p.g.Ref, port, r.Protocol)
+		r.Refuse(model.ListenerMissing, "%s has no listener for port %d/%s", p.g.Ref, port, r.Protocol)
 		r.Advise("its listeners are %s", cause.ListenerList(p.g))
-		r.Blame(explain.Diagnosis{Cure: "add a listener for the port, or use one of " + cause.ListenerList(p.g)})
+		r.Blame(model.Finding{Fix: "add a listener for the port, or use one of " + cause.ListenerList(p.g)})
 	case p.to.URL == nil && all[0].Valid && all[0].Protocol.Proxied() && (p.l == nil || host == "" || readsRequests):
 		p.path.Serves = true
 		r.Reason = fmt.Sprintf("%s answers at port %d", p.g.Ref, port)
@@ -106,20 +106,21 @@ func (p passage) listens(port uint16) bool {
 		if all[0].Protocol != model.ListenHTTP {
 			failure = "the TLS handshake fails"
 		}
-		r.Refuse("%s: no listener of %s at port %d is for host %s", failure, p.g.Ref, port, cmp.Or(host, "(none)"))
+		r.Refuse(model.ListenerMissing, "%s: no listener of %s at port %d is for host %s", failure, p.g.Ref, port,
+			cmp.Or(host, "(none)"))
 		r.Advise("its listeners are %s", cause.ListenerList(p.g))
-		r.Blame(explain.Diagnosis{Cure: "add a listener for the host; there are only " + cause.ListenerList(p.g)})
+		r.Blame(model.Finding{Fix: "add a listener for the host; there are only " + cause.ListenerList(p.g)})
 	case !p.l.Valid && p.api.VendorListener(p.g, p.l):
 		r.Deliver("%s has the protocol %s, which only its controller knows", p.l.Ref, p.l.Protocol)
 		r.Uncheckedf("the routes of that listener")
 	case !p.l.Valid:
-		why, advice := cause.InvalidListener(p.g, p.l)
-		r.Refuse("%s", why)
+		why, advice := p.api.InvalidListener(p.g, p.l)
+		r.Refuse(model.ListenerInvalid, "%s", why)
 		r.Advice = append(r.Advice, advice...)
-		r.Blame(explain.Diagnosis{Cure: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
+		r.Blame(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
 	case p.to.URL != nil && p.l.Protocol.Proxied() && p.to.TLS() == (p.l.Protocol == model.ListenHTTP):
 		scheme := map[bool]string{true: "http", false: "https"}[p.to.TLS()]
-		r.Refuse("%s expects %s, not %s", p.l.Ref, p.l.Protocol, strings.ToUpper(p.to.URL.Scheme))
+		r.Refuse(model.BackendProtocol, "%s expects %s, not %s", p.l.Ref, p.l.Protocol, strings.ToUpper(p.to.URL.Scheme))
 		r.Advise("ask for %s://%s:%d%s", scheme, host, port, p.to.URL.EscapedPath())
 		r.Fault = explain.FaultProtocol
 	default:
@@ -150,21 +151,21 @@ func (p passage) certificate() {
 		case i >= 0:
 			p.trace.certificate = p.Expired(p.l.Certificates[i], "the certificate of "+p.l.Ref.String())
 		case p.to.Name != "": // the question may have no host, or an address
-			p.trace.certificate = explain.Diagnosis{Cause: fmt.Sprintf("%s has only %s", p.l.Ref, q.Certificate),
-				Cure: fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", q.Host)}
+			p.trace.certificate = model.Finding{Text: fmt.Sprintf("%s has only %s", p.l.Ref, q.Certificate),
+				Fix: fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", q.Host)}
 		}
 	}
 }
 
 // fail ends with the error that the client gets in place of a backend.
-func (p passage) fail(status int, why string) {
+func (p passage) fail(code model.Code, status int, why string) {
 	switch p.l.Protocol {
 	case model.ListenHTTP, model.ListenHTTPS:
-		p.r.Refuse("the Gateway answers: error %d: %s", status, why)
+		p.r.Refuse(code, "the Gateway answers: error %d: %s", status, why)
 	case model.ListenUDP:
-		p.r.Drop("the Gateway drops the packets: %s", why)
+		p.r.Drop(code, "the Gateway drops the packets: %s", why)
 	default:
-		p.r.Refuse("the Gateway closes the connection: %s", why)
+		p.r.Refuse(code, "the Gateway closes the connection: %s", why)
 	}
 }
 
@@ -173,10 +174,10 @@ func (p passage) answer(e route.GatewayExplanation, node string) {
 	r := p.r
 	switch {
 	case e.Rule == nil && e.Status != 0:
-		p.fail(e.Status, e.Failure)
+		p.fail(model.RouteMissing, e.Status, e.Failure)
 		return
 	case e.Rule == nil:
-		p.fail(0, "no route of listener "+p.l.Ref.Name+" takes it")
+		p.fail(model.RouteMissing, 0, "no route of listener "+p.l.Ref.Name+" takes it")
 		return
 	}
 	r.HTTP.Route = e.Rule.String()
@@ -187,10 +188,12 @@ func (p passage) answer(e route.GatewayExplanation, node string) {
 		r.Advise("ask for %s to see where that goes", e.Location)
 	case e.Rule.Spec.Problem != "" && !p.api.Own(p.g):
 		r.Deliver("the Gateway's controller decides what %s does", e.Rule.Name())
-		r.SuspectOnly("minato could not apply that rule: "+e.Failure, "check that the controller supports the rule")
+		r.SuspectOnly(model.RuleInvalid.With("minato could not apply that rule: "+e.Failure,
+			"check that the controller supports the rule"))
 	case e.Failure != "":
-		p.fail(500, e.Rule.Name()+": "+e.Failure)
+		p.fail(model.RuleInvalid, 500, e.Rule.Name()+": "+e.Failure)
 		if spec := e.Rule.Spec; spec.Problem == "" && p.Routes(node).AuthFailure(spec) != "" {
+			r.Code = model.AuthUnreachable
 			r.Advise("`minato explain %s.%s:%d` says why", spec.Auth.Service.Name, spec.Auth.Service.Namespace, spec.Auth.Port)
 		} else {
 			r.Advise("correct the rule in %s", e.Rule.Source)
@@ -208,7 +211,7 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 	r, q := p.r, p.r.HTTP
 	failed, status, elsewhere := 0.0, 503, ""
 	var first string
-	var root explain.Diagnosis
+	var root model.Finding
 	for _, s := range e.Shares {
 		share := explain.Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
 			Invalid: s.Problem}
@@ -230,7 +233,7 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 	to := fmt.Sprintf("one of %d backends", len(q.Backends))
 	switch {
 	case len(q.Backends) == 0 && elsewhere == "":
-		p.fail(status, e.Rule.Name()+": "+first)
+		p.fail(model.BackendInvalid, status, e.Rule.Name()+": "+first)
 		r.Blame(root)
 		return
 	case len(q.Backends) == 0:
@@ -250,15 +253,15 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 }
 
 // addBackends adds the endpoints of one share. If it has none, it advises, and returns the reason.
-func (p passage) addBackends(source model.ObjectRef, s route.Share, node string) (problem string, d explain.Diagnosis) {
+func (p passage) addBackends(source model.ObjectRef, s route.Share, node string) (problem string, d model.Finding) {
 	if s.Pool == nil {
 		why, advice := p.api.InvalidBackend(source, s.RouteBackend)
 		p.r.Advice = append(p.r.Advice, advice...)
-		return why, explain.Diagnosis{Cause: why, Cure: cmp.Or(cmp.Or(advice...), correctBackend(source))}
+		return why, invalidBackend(source, s.RouteBackend, why, advice)
 	}
 	service := p.Snapshot.Service(s.Service)
 	if s.Pool.Problem != nil || service == nil {
-		return s.Pool.Problem.OrZero().Text, d
+		return s.Pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
 	}
 	q, endpoints := p.r.HTTP, p.EndpointsOf(service, p.r)
 	p.parts = append(p.parts, part{service, len(q.Backends), len(q.Backends) + len(s.Pool.Backends), p.hopTo(source, s)})
@@ -298,13 +301,13 @@ func (p passage) hopTo(source model.ObjectRef, s route.Share) explain.Hop {
 func (p passage) forwarded(e route.GatewayExplanation) {
 	if e.Rule == nil {
 		p.r.Advice = nil
-		p.r.End(p.r.Verdict, "no route is attached to %s", p.l.Ref)
+		p.r.End(p.r.Verdict, model.RouteMissing, "no route is attached to %s", p.l.Ref)
 		return
 	}
 	if e.Rule.Spec.Problem != "" {
 		p.r.Advice = nil
-		p.r.End(p.r.Verdict, "%s: %s", e.Rule.Name(), e.Failure)
-		p.r.Blame(explain.Diagnosis{Cure: "correct the rule in " + e.Rule.Source.String()})
+		p.r.End(p.r.Verdict, model.RuleInvalid, "%s: %s", e.Rule.Name(), e.Failure)
+		p.r.Blame(model.Finding{Fix: "correct the rule in " + e.Rule.Source.String()})
 	}
 	for _, other := range e.Others {
 		p.r.Notef("not used: %s", other)
@@ -316,13 +319,16 @@ func (p passage) forwarded(e route.GatewayExplanation) {
 			var advice []string
 			share.Problem, advice = p.api.InvalidBackend(e.Rule.Source, s.RouteBackend)
 			if p.r.Advice = append(p.r.Advice, advice...); p.r.Fails() {
-				p.r.Blame(explain.Diagnosis{Cause: share.Problem, Cure: cmp.Or(cmp.Or(advice...), correctBackend(e.Rule.Source))})
+				p.r.Blame(invalidBackend(e.Rule.Source, s.RouteBackend, share.Problem, advice))
 			}
 		}
 		p.path.Shares = append(p.path.Shares, share)
 	}
 }
 
-func correctBackend(route model.ObjectRef) string {
-	return "correct the backendRef in " + route.String()
+// invalidBackend is the diagnosis for a backend whose reference cannot be used.
+func invalidBackend(route model.ObjectRef, b model.RouteBackend, why string, advice []string) model.Finding {
+	d := b.Problem.OrZero()
+	d.Text, d.Fix = why, cmp.Or(cmp.Or(advice...), "correct the backendRef in "+route.String())
+	return d
 }

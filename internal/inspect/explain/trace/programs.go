@@ -2,7 +2,6 @@ package trace
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -89,11 +88,13 @@ func (ps *programs) checkPart(of part, all []explain.Choice) {
 		ps.r.Notef("selector %s matches the pods of %d workloads: %s", s.Selector, len(owners),
 			strings.Join(owners[:min(len(owners), explain.MaxAddrs)], ", "))
 		if len(releases) > 1 {
-			ps.r.Suspect(fmt.Sprintf("selector %s also takes the pods of another release: %s is %s", s.Selector, label,
-				explain.FirstOf(releases, " or ")), "add "+label+" to the selector, unless they share the Service")
+			ps.r.Suspect(model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
+				s.Selector, label,
+				explain.FirstOf(releases, " or ")).Fixf("%s", "add "+label+" to the selector, unless they share the Service"))
 		} else if declaring != "" && portless != "" && declaring != portless && len(l.Wrong) == 0 {
-			ps.r.Suspect(fmt.Sprintf("selector %s also takes %s, which declares no port, unlike %s", s.Selector, portless,
-				declaring), "add a label that it lacks to the selector, unless they share the Service")
+			ps.r.Suspect(model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
+				s.Selector, portless,
+				declaring).Fixf("add a label that it lacks to the selector, unless they share the Service"))
 		}
 	}
 	if machines > 0 {
@@ -124,11 +125,12 @@ func (ps *programs) concludeListening(l *cause.Listening, backends []explain.Cho
 	answers := slices.ContainsFunc(backends, func(c explain.Choice) bool { return c.Verdict == explain.Delivered })
 	switch {
 	case answers:
-		ps.r.Doubt, ps.r.Cause, ps.r.Cure = l.Problem(), "", ""
+		ps.r.Doubt = l.Problem()
+		ps.r.SetDiagnosis(model.Finding{Code: l.Code()})
 	case ps.r.HTTP != nil:
-		ps.r.Refuse("%s answers with error 502: %s", ps.r.Proxy(), l.Problem())
+		ps.r.Refuse(l.Code(), "%s answers with error 502: %s", ps.r.Proxy(), l.Problem())
 	default:
-		ps.r.Refuse("%s", l.Problem())
+		ps.r.Refuse(l.Code(), "%s", l.Problem())
 	}
 	if s := l.Service; s != nil && s.Selector != "" && len(l.Wrong) == l.Pods && !l.First.Local {
 		ps.unselected(s, l.Port)
@@ -136,7 +138,10 @@ func (ps *programs) concludeListening(l *cause.Listening, backends []explain.Cho
 	if ps.r.Advise("%s", l.Advice()); l.BeyondSockets() {
 		ps.r.OtherPods = append(ps.r.OtherPods, l.Advice())
 	}
-	ps.r.Blame(explain.Diagnosis{Cause: l.Problem(), Cure: cmp.Or(cmp.Or(ps.r.OtherPods...), l.Advice())})
+	if l.Service != nil {
+		ps.r.Object = cmp.Or(ps.r.Object, explain.ServiceRef(l.Service.Name))
+	}
+	ps.r.Blame(model.Finding{Text: l.Problem(), Fix: cmp.Or(cmp.Or(ps.r.OtherPods...), l.Advice())})
 }
 
 // unselected names pods that declare the targetPort of a Service, and that no Service selects. They may be meant.
@@ -157,7 +162,7 @@ func (ps *programs) unselected(s *model.Service, port uint16) {
 // protocols compares what a hop sends with what its backends expect. whole says that there are no other backends.
 func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explain.Choice, whole bool,
 	pods func(string) (model.Pod, bool)) {
-	var first explain.Diagnosis
+	var first model.Finding
 	for _, c := range backends {
 		if c.Verdict != explain.Delivered || c.PassesOn {
 			continue
@@ -170,9 +175,9 @@ func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explai
 		d, certain := cause.Mismatch(h, s, pod, c.Addr.Port())
 		first, whole = cmp.Or(first, d), whole && certain
 	}
-	if first.Cause != "" && whole {
+	if first.Text != "" && whole {
 		ps.r.Fail(explain.FaultProtocol, explain.ProtocolReason(first), first)
-	} else if first.Cause != "" {
-		ps.r.Suspect(first.Cause, first.Cure)
+	} else if first.Text != "" {
+		ps.r.Suspect(first)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/route/ingress"
 	"minato/internal/route/table"
 )
 
@@ -25,7 +26,7 @@ func (t *trace) followRequest() {
 			r.From.Flag())
 		return
 	}
-	if !t.fitsProxy() {
+	if !t.fitsProxy() || t.followTraefik() {
 		return
 	}
 	node, host, path := t.proxyNode(), to.URL.Hostname(), to.URL.EscapedPath()
@@ -86,43 +87,36 @@ func (t *trace) followRequest() {
 	}
 	if e.Pool != nil && !e.Redirect && t.Ingresses().AuthFailure(e.Rule.Policy) != "" {
 		q.Backends = nil
-		r.Refuse("the Ingress proxy answers: error 500 by %s: %s", e.Rule, t.Ingresses().AuthFailure(e.Rule.Policy))
-		r.Blame(explain.Diagnosis{Cure: "start that server, or correct auth-url in " + e.Rule.Source.String()})
+		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers: error 500 by %s: %s", e.Rule,
+			t.Ingresses().AuthFailure(e.Rule.Policy))
+		r.Blame(model.Finding{Fix: "start that server, or correct auth-url in " + e.Rule.Source.String()})
 		return
 	}
-	r.End(verdict, "the Ingress proxy answers: %s", e.Outcome)
+	r.End(verdict, model.RouteMissing, "the Ingress proxy answers: %s", e.Outcome)
 	r.Advice = append(r.Advice, e.Advice...)
 	switch {
 	case len(q.Backends) > 0 && service != nil:
 		t.notePrefix(e.Rule)
-		if t.signInLoop = cause.SignInLoop(plan, e.Rule, to.URL); t.signInLoop.Cause != "" {
-			r.Suspect(t.signInLoop.Cause, t.signInLoop.Cure)
+		if t.signInLoop = cause.SignInLoop(plan, e.Rule, to.URL); t.signInLoop.Text != "" {
+			r.Suspect(t.signInLoop)
 		}
 	case verdict == explain.Refused && e.Rule != nil && service == nil && !e.Rule.Closed():
 		name := e.Rule.Pool().Service
 		meant := t.Ingresses().MissingBackend(name, model.Port{Port: e.Rule.Pool().Port, Name: e.Rule.Pool().PortName})
 		r.Advice = append(r.Advice, meant...)
-		r.Blame(explain.Diagnosis{Cause: explain.Split(cmp.Or(e.Advice...)).Cause,
-			Cure: cmp.Or(cmp.Or(meant...), fmt.Sprintf("create Service %s, or name another one in %s", name, e.Rule.Source))})
+		r.Blame(model.BackendMissing.Findingf("there is no Service %s, so requests for it get error 503", name).
+			CausedBy("Service", name).
+			Fixf("%s", cmp.Or(cmp.Or(meant...), fmt.Sprintf("create Service %s, or name another one in %s", name,
+				e.Rule.Source))))
 	case verdict == explain.Delivered:
 	case len(e.Unserved) > 0:
-		r.Blame(explain.Diagnosis(e.Unserved[0]))
+		r.Blame(e.Unserved[0])
 	case len(e.Advice) > 0: // the plan's advice names the cause
-		d := explain.Diagnosis{Cause: e.Advice[0], Cure: "correct the Ingress; `minato explain --all` lists its faults"}
-		if e.Pool != nil && e.Pool.Problem.Is(model.BackendPortMissing) {
-			d.Cure = fmt.Sprintf("in %s, name a port of the Service: %s", e.Rule.Source, explain.PortList(service))
-		} else if e.Rule != nil && e.Rule.Controller != nil && !e.Rule.Controller.TakenOver() &&
-			len(e.Rule.Controller.Unprotected) > 0 {
-			d.Cure = cause.CorrectParameters
-		} else if e.Rule != nil && e.Rule.Closed() && t.annotationsClose(e.Rule) {
-			d = explain.Split(d.Cause)
-			d.Cure = fmt.Sprintf("correct these annotations of %s, or %s", e.Rule.Source, d.Cure)
-		}
-		r.Blame(d)
+		r.Blame(t.ruleFault(e, service))
 	case e.Ambiguous:
 		r.Advise(`remove control characters and hidden ".." from the path, in the URL or in the redirect that leads to it`)
 	case e.Rule == nil:
-		r.Advise("`kubectl get ingresses -A` lists the hosts of all Ingresses")
+		r.Advise("%s", t.Kubectl("`kubectl get ingresses -A` lists the hosts of all Ingresses"))
 		r.Blame(cmp.Or(t.meantElsewhere(e), t.Ingresses().Unrouted(plan, e, t.to.URL)))
 	case service != nil:
 		r.Blame(t.Diagnose(service, e.Pool.PortOf(service), endpoints, r))
@@ -132,20 +126,35 @@ func (t *trace) followRequest() {
 	}
 }
 
-// annotationsClose reports whether the annotations of a rule's own Ingress are all that closes it.
-func (t *trace) annotationsClose(r *table.Rule) bool {
-	i := t.Snapshot.Ingress(r.Source.ObjectName)
-	return i != nil && len(i.Protection.Annotations) > 0 && len(i.Protection.Controller) == 0
+// ruleFault is the diagnosis for a request that the plan has advice on. service may be nil.
+func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Finding {
+	d := model.Closed.With(e.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
+	if e.Pool != nil && e.Pool.Problem != nil {
+		d.Code, d.Cause = e.Pool.Problem.Code, e.Pool.Problem.Cause
+	}
+	if e.Rule == nil {
+		return d
+	}
+	switch i := t.Snapshot.Ingress(e.Rule.Source.ObjectName); {
+	case d.Code == model.BackendPortMissing:
+		return d.Fixf("in %s, name a port of the Service: %s", e.Rule.Source, explain.PortList(service))
+	case e.Rule.Controller != nil && !e.Rule.Controller.TakenOver() && len(e.Rule.Controller.Unprotected) > 0:
+		d.Fix = cause.CorrectParameters
+	case e.Rule.Closed() && i != nil && len(i.Protection.Annotations) > 0 && len(i.Protection.Controller) == 0:
+		d = ingress.ClosedBy(i.Protection, e.Rule.Passthrough)
+		return d.Fixf("correct these annotations of %s, or %s", e.Rule.Source, d.Fix)
+	}
+	return d
 }
 
 // meantElsewhere says so if a request for which no Ingress has a host seems to be meant for a Gateway or a Service.
-func (t *trace) meantElsewhere(e route.Explanation) (d explain.Diagnosis) {
+func (t *trace) meantElsewhere(e route.Explanation) (d model.Finding) {
 	host := t.to.Host()
 	if all := t.Gateways().ByHost(t.to, cause.FitsRoute); len(all) > 0 && e.Host == "" && t.hasRoute(host) {
 		at := cmp.Or(strings.Join(t.Gateways().Addresses(all[0]), " or "), "the address of the Gateway")
-		return explain.Diagnosis{
-			Cause: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, all[0].Ref),
-			Cure:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, at)}
+		return model.Finding{
+			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, all[0].Ref),
+			Fix:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, at)}
 	}
 	for i := range t.Snapshot.Ingresses() {
 		if i.Name.Namespace == t.to.Namespace {
@@ -153,9 +162,9 @@ func (t *trace) meantElsewhere(e route.Explanation) (d explain.Diagnosis) {
 		}
 	}
 	if t.to.Addr.IsValid() && t.onlyInnerServices() {
-		d.Cause = fmt.Sprintf("namespace %s has no Ingress, and its Services can be reached only from within the cluster",
+		d.Text = fmt.Sprintf("namespace %s has no Ingress, and its Services can be reached only from within the cluster",
 			t.to.Namespace)
-		d.Cure = "create an Ingress, or give the Service `type: NodePort` or `type: LoadBalancer`"
+		d.Fix = "create an Ingress, or give the Service `type: NodePort` or `type: LoadBalancer`"
 	}
 	return d
 }
@@ -256,10 +265,10 @@ func (t *trace) followStream(front *model.Service, f model.Frontend) bool {
 	s := streams[at]
 	switch pool := s.Pool; {
 	case pool.Problem != nil:
-		r.Refuse("the Ingress proxy has no backend for %s", s)
+		r.Refuse(pool.Problem.Code, "the Ingress proxy has no backend for %s", s)
 		r.Advise("%s", pool.Problem)
 	case !pool.Ready():
-		r.Refuse("the Ingress proxy has no backend for %s: none is ready", s)
+		r.Refuse(model.NoEndpoints, "the Ingress proxy has no backend for %s: none is ready", s)
 		r.Advise("`minato explain svc/%s` says why", s.Service)
 	case len(pool.Backends) == 0:
 		r.Deliver("the Ingress proxy forwards %s, to %s", s, pool.External)

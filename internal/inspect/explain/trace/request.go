@@ -32,7 +32,7 @@ func (t *trace) fitsProxy() bool {
 	}
 	d := h.Mismatch(fmt.Sprintf("port %d of the Ingress proxy", asked), expects, !t.Foreign, "")
 	if t.Foreign { // a load balancer may terminate TLS
-		t.r.Suspect(d.Cause, d.Cure)
+		t.r.Suspect(d)
 		return true
 	}
 	t.r.Fail(explain.FaultProtocol, explain.ProtocolReason(d), d)
@@ -45,12 +45,13 @@ func (t *trace) literalPatterns(rules []*table.Rule, used *table.Rule) {
 	for _, r := range rules {
 		d, start := cause.LiteralPattern(r.Source, cmp.Or(r.Written, r.Path), r.Type)
 		switch {
-		case d.Cause == "" || !strings.HasPrefix(path+"/", start):
+		case d.Text == "" || !strings.HasPrefix(path+"/", start):
 		case used == nil:
-			t.r.Cause, t.r.Cure, t.r.Advice = d.Cause, d.Cure, append([]string{d.Cause + "; " + d.Cure}, t.r.Advice...)
+			t.r.SetDiagnosis(d)
+			t.r.Advice = append([]string{d.String()}, t.r.Advice...)
 			return
 		case used == r || len(used.Path) < len(strings.TrimSuffix(start, "/")) || used.Default:
-			t.r.Suspect(d.Cause, d.Cure)
+			t.r.Suspect(d)
 			return
 		}
 	}
@@ -77,7 +78,7 @@ func (t *trace) detour() {
 	case proxy != nil && inside:
 		r.Asked.HTTPProxy = &url.URL{Scheme: proxy.Scheme, Host: proxy.Host}
 		d := r.Asked.DetourDiagnosis()
-		r.Suspect(d.Cause, d.Cure)
+		r.Suspect(d)
 	case proxy != nil || p == nil:
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether the client uses http_proxy of %s, which sends its "+
 			"request to a proxy: if so, add %s to no_proxy", where, u.Hostname()))
@@ -109,7 +110,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 			r.Uncheckedf("the redirect to %s: %v", to, err)
 			return
 		}
-		if last = next; last.r.Asked.Location == nil || last.certificate.Cause != "" {
+		if last = next; last.r.Asked.Location == nil || last.certificate.Text != "" {
 			last.conclude()
 		}
 	}
@@ -121,25 +122,26 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		r.Notef("after the redirect to %s: %s", last.to.URL, cmp.Or(end.Reason, end.Arrival()))
 		r.NotChecked.Add(end.NotChecked...)
 		if end.Doubt != "" && r.Doubt == "" {
-			r.Suspect(end.Doubt, end.Advice...)
-			r.Cause, r.Cure = end.Cause, end.Cure
+			r.Doubt, r.Advice = end.Doubt, append(r.Advice, end.Advice...)
+			r.SetDiagnosis(end.Diagnosis())
 		}
+		r.Unsure(end.Gap)
 	}
 }
 
 // loop ends redirects that run in a circle. last has made the last one.
 func (t *trace) loop(chain []string, last *trace) {
-	d := explain.Diagnosis{
-		Cause: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.hop.Object,
+	d := model.Finding{
+		Text: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.hop.Object,
 			explain.Short(chain[len(chain)-1])),
-		Cure: "let the redirect lead to a host or a path that another rule serves"}
+		Fix: "let the redirect lead to a host or a path that another rule serves"}
 	switch g := last.r.Gateway; {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooLong(chain):
-		d.Cause = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.Short(chain[len(chain)-1]))
-		d.Cure = "remove one of the redirects"
+		d.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.Short(chain[len(chain)-1]))
+		d.Fix = "remove one of the redirects"
 	case g != nil && last.to.TLS():
-		d.Cause = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads", g.Route, g.Listener)
-		d.Cure = "attach the redirect only to the listener for HTTP, with sectionName in its parentRefs"
+		d.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads", g.Route, g.Listener)
+		d.Fix = "attach the redirect only to the listener for HTTP, with sectionName in its parentRefs"
 	}
 	t.r.Advice = nil
 	t.r.Fail(explain.FaultRedirect, explain.LoopReason(chain), d)
@@ -173,7 +175,7 @@ func (t *trace) hasRoute(host string) bool {
 func (t *trace) conclude() {
 	r, d := t.r, t.certificate
 	switch {
-	case d.Cause == "":
+	case d.Text == "":
 	case r.Fails():
 		r.Notef("%s", explain.CertificateReason(t.to.Host(), d))
 	default:

@@ -2,7 +2,6 @@ package trace
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -20,7 +19,7 @@ func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcem
 	usable := r.Usable()
 	if r.OnLAN = t.Balancers().ReachesLAN(s, a) || a.Node != "" && len(usable) == 0; r.OnLAN {
 		if n = t.announcer(s, f, a); why != "" {
-			t.r.SuspectOnly("only clients on the nodes' LAN get there: "+why, cmp.Or(advice...))
+			t.r.SuspectOnly(model.AddressUnreachable.With("only clients on the nodes' LAN get there: "+why, cmp.Or(advice...)))
 		}
 		return n, true
 	}
@@ -31,7 +30,7 @@ func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcem
 	}
 	switch {
 	case why != "":
-		t.r.Drop("%s", why)
+		t.r.Drop(model.AddressUnreachable, "%s", why)
 		if len(r.Entries) > 0 && slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, restartsGracefully) {
 			t.r.Uncheckedf("whether a router still keeps the routes, as it does for a while with graceful restart")
 		}
@@ -68,12 +67,13 @@ func (t *trace) doubtRouter(a netip.Addr, e explain.Entry) {
 		hop := t.Outside.Gateway(a)
 		isHop := func(p model.BGPPeer) bool { return p.Session.Addr == hop }
 		if !hop.IsValid() || !slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, isHop) {
-			t.r.Suspect(fmt.Sprintf("this machine has no route to %s through a node or a BGP peer", a),
-				fmt.Sprintf("connect from a machine behind the router, or route %s to the router", a))
+			t.r.Suspect(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer", a).
+				Fixf("connect from a machine behind the router, or route %s to the router", a))
 		}
 	}
 	if t.Foreign && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeNamed(e.Node).NoLoadBalancers {
-		t.r.Suspect(fmt.Sprintf("all nodes have the %s, so MetalLB does not advertise %s", announce.Excluded, a),
-			"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb")
+		t.r.Suspect(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
+			announce.Excluded, a).
+			Fixf("remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"))
 	}
 }

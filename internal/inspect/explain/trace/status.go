@@ -21,12 +21,12 @@ func (p passage) accepted() bool {
 	}
 	why, advice, certain := p.api.Unaccepted(p.g)
 	if certain {
-		p.r.Refuse("%s", why)
+		p.r.Refuse(model.ClassUnserved, "%s", why)
 		p.r.Advice = append(p.r.Advice, advice...)
-		p.r.Blame(explain.Diagnosis{Cure: cmp.Or(cmp.Or(advice...), "correct "+p.g.Ref.String())})
+		p.r.Blame(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.g.Ref.String())})
 		return false
 	}
-	if p.r.Suspect(why, advice...); why != "" {
+	if p.r.Suspect(model.ClassUnserved.With(why, ""), advice...); why != "" {
 		p.r.Cure = cmp.Or(p.r.Cure, readController)
 	}
 	if p.l == nil || !p.api.Quotes(p.g) {
@@ -38,11 +38,11 @@ func (p passage) accepted() bool {
 			p.quote(p.l.Ref, all, generation, kind)
 			why := fmt.Sprintf("the controller of %s reports %s", p.l.Ref, cause.Quoted(c, 0))
 			if kind == model.Accepted || kind == model.ResolvedRefs && !all.Is(model.Programmed) {
-				p.r.Refuse("%s", why)
-				p.r.Blame(explain.Diagnosis{Cure: "correct " + p.l.Ref.String()})
+				p.r.Refuse(model.ListenerInvalid, "%s", why)
+				p.r.Blame(model.Finding{Fix: "correct " + p.l.Ref.String()})
 				return false
 			}
-			p.r.SuspectOnly(why, readController)
+			p.r.SuspectOnly(model.ListenerInvalid.With(why, readController))
 		}
 	}
 	return true
@@ -70,11 +70,11 @@ func (p passage) routeReported(r *model.Route) {
 		p.quote(r.Ref, all, r.Generation, model.Accepted, model.ResolvedRefs)
 		switch why, certain := p.api.Unreported(r, parent); {
 		case certain:
-			p.r.Refuse("%s: %s", r.Ref, why)
-			p.r.Blame(explain.Diagnosis{Cure: "correct " + r.Ref.String()})
+			p.r.Refuse(model.RouteDetached, "%s: %s", r.Ref, why)
+			p.r.Blame(model.Finding{Fix: "correct " + r.Ref.String()})
 			p.r.HTTP.Backends, p.r.HTTP.LeftOut, p.parts = nil, nil, nil
 		case why != "":
-			p.r.SuspectOnly(r.Ref.String()+": "+why, readController)
+			p.r.SuspectOnly(model.RouteDetached.With(r.Ref.String()+": "+why, readController))
 		}
 		return
 	}
@@ -93,7 +93,8 @@ func (p passage) backendPolicies(b model.RouteBackend) {
 		if why = policy.Ref.String() + " " + why; b.Upstream.Trust == nil {
 			why = fmt.Sprintf("%s gets the traffic without TLS, because %s", route.BackendName(b), why)
 		}
-		p.r.Suspect(why, slices.DeleteFunc(advice, func(text string) bool { return slices.Contains(p.r.Advice, text) })...)
+		p.r.Suspect(model.PolicyInvalid.With(why, ""), slices.DeleteFunc(advice,
+			func(text string) bool { return slices.Contains(p.r.Advice, text) })...)
 		if p.r.Doubt == why && !p.r.Fails() {
 			p.r.Cure = cmp.Or(p.r.Cure, "correct "+policy.Ref.String())
 		} else if p.r.Doubt != why && !slices.Contains(p.r.Notes, why) {
@@ -108,7 +109,7 @@ func (p passage) endDisplaced() bool {
 	if why == "" {
 		return false
 	}
-	p.r.Refuse("%s %s", p.to.Route.Ref, why)
+	p.r.Refuse(model.PathTaken, "%s %s", p.to.Route.Ref, why)
 	p.r.Backends, p.r.LeftOut, p.r.Doubt, p.r.Advice = nil, nil, "", []string{advice} // those were of the older route
 	return true
 }
@@ -133,7 +134,7 @@ func (p passage) notAttached() {
 	}
 	if p.path.Serves && p.path.Route == "" && p.r.Verdict != explain.Delivered && len(p.r.Advice) == 0 {
 		if _, p.r.Advice = p.api.Hostnames(host); len(p.r.Advice) == 0 {
-			p.r.Advise("`kubectl get %s -A` lists all routes for such a listener", resourcesFor(p.l.Protocol))
+			p.r.Advise("%s", p.Kubectl("`kubectl get %s -A` lists all routes for such a listener", resourcesFor(p.l.Protocol)))
 		}
 	}
 }
@@ -153,7 +154,7 @@ func (p passage) attachedElsewhere(r *model.Route) {
 	if len(others) > 0 && len(p.r.Advice) < explain.MaxAdvice {
 		cause := fmt.Sprintf("%s is attached only to the listener %s", r.Ref, strings.Join(others, " and "))
 		if p.r.Advise("%s", cause); p.r.Fails() {
-			p.r.Blame(explain.Diagnosis{Cause: cause, Cure: "connect to that listener, or add this one to the parentRefs"})
+			p.r.Blame(model.RouteDetached.With(cause, "connect to that listener, or add this one to the parentRefs"))
 		}
 	}
 }
@@ -164,7 +165,7 @@ func (t *trace) addNotAttached(r *model.Route, meant func(model.RouteParent) boo
 	add := func(parent, why string, advice ...string) {
 		path.NotAttached = append(path.NotAttached, explain.NotAttached{Route: r.Ref.String(), Parent: parent, Reason: why})
 		if t.r.Fails() && path.Route == "" && (path.Serves || path.Name == "") {
-			t.r.Blame(explain.Diagnosis{Cause: fmt.Sprintf("%s is not attached: %s", r.Ref, why), Cure: cmp.Or(advice...)})
+			t.r.Blame(model.RouteDetached.Findingf("%s is not attached: %s", r.Ref, why).Fixf("%s", cmp.Or(advice...)))
 		}
 		for _, text := range advice {
 			if !slices.Contains(t.r.Advice, text) && len(path.NotAttached) <= explain.MaxAdvice {
@@ -202,6 +203,6 @@ func (t *trace) toOrphans() bool {
 		t.r.Gateway = nil
 		return false
 	}
-	t.r.Refuse("nothing serves %s: %s", all[0].Route, all[0].Reason)
+	t.r.Refuse(model.RouteDetached, "nothing serves %s: %s", all[0].Route, all[0].Reason)
 	return true
 }

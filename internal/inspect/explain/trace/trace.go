@@ -10,6 +10,7 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/inspect/explain/lookup"
+	"minato/internal/inspect/explain/policy"
 	"minato/internal/model"
 )
 
@@ -29,16 +30,17 @@ type trace struct {
 	parts []part
 	// contradiction is a sign that a connection that fails by the calculation works all the same.
 	contradiction string
-	hop           explain.Hop       // from the proxy to its backends, unless the parts have their own
-	location      string            // to which the proxy redirects
-	certificate   explain.Diagnosis // why clients reject that of the proxy
-	signInLoop    explain.Diagnosis // see explain.Asked
-	forbidden     explain.Diagnosis // the same
-	h2c           bool              // the same
+	hop           explain.Hop   // from the proxy to its backends, unless the parts have their own
+	location      string        // to which the proxy redirects
+	certificate   model.Finding // why clients reject that of the proxy
+	signInLoop    model.Finding // see explain.Asked
+	forbidden     model.Finding // the same
+	h2c           bool          // the same
 
 	err         error // a mistake in the question
 	kernelAsked bool  // the node that chooses the backend was asked for its rules
 
+	facts    *policy.Facts   // nil until they are needed
 	hops     int             // number of nodes that the connection has passed already
 	followed map[hop]outcome // shared by all traces of a question
 }
@@ -54,7 +56,10 @@ func (t *trace) next(from client, to netip.AddrPort, p model.Protocol) (*explain
 // name continues where the name leads.
 func (t *trace) name() error {
 	for s := range t.Snapshot.Services() {
-		if t.from.Kind == explain.FromLAN && slices.Contains(s.LoadBalancerHosts, t.to.Name) {
+		if t.from.Kind != explain.FromLAN {
+			break
+		}
+		if slices.Contains(s.LoadBalancerHosts, t.to.Name) {
 			if done, err := t.fromOutside(s); done {
 				return err
 			}
@@ -69,7 +74,7 @@ func (t *trace) name() error {
 		t.headless(headless)
 	case addr.IsValid():
 		return t.address(addr)
-	default:
+	case !t.Brief:
 		return t.nameToGateway()
 	}
 	return nil
@@ -82,8 +87,9 @@ func (t *trace) aliasPorts(s *model.Service) {
 	}
 	for _, p := range s.Ports {
 		if target := explain.Number(p.TargetPort); p.Port == explain.Number(t.to.Port) && target != 0 && target != p.Port {
-			t.r.Suspect(fmt.Sprintf("the targetPort of Service %s has no effect, so the connection goes to port %d", s.Name,
-				p.Port), fmt.Sprintf("an ExternalName Service is only an alias in DNS, and translates no ports: connect to "+
+			t.r.Suspect(model.SettingIgnored.Findingf(
+				"the targetPort of Service %s has no effect, so the connection goes to port %d", s.Name,
+				p.Port).Fixf("an ExternalName Service is only an alias in DNS, and translates no ports: connect to "+
 				"port %d", target))
 		}
 	}
@@ -97,10 +103,11 @@ func (t *trace) service() error {
 	case !t.Visible(t.to.Service.Namespace):
 		return explain.Hidden(t.to.Service.Namespace)
 	case s == nil:
-		t.r.NoName("there is no Service %s", t.to.Service)
-		t.r.Advice = why.Advice
-		if len(t.r.Advice) == 0 {
-			t.r.Advise("`kubectl get services -A` lists all Services")
+		t.r.NoName(model.NameMissing, "there is no Service %s", t.to.Service)
+		if t.r.Object, t.r.Advice = explain.ServiceRef(t.to.Service), why.Advice; len(t.r.Advice) > 0 {
+			t.r.Code = model.NameMistaken
+		} else {
+			t.r.Advise("%s", t.Kubectl("`kubectl get services -A` lists all Services"))
 		}
 	case s.Type == model.TypeExternalName && lookup.AsksCluster(t.World, t.from.Origin): // it has only its name
 		t.r.Service = s.Name.String()
@@ -110,13 +117,13 @@ func (t *trace) service() error {
 		t.r.Service = s.Name.String()
 		t.r.Deliver("an ExternalName Service is only a name for %s", s.ExternalName)
 		if broken {
-			t.r.NoName("%s", why.Text)
-			t.r.Advice = why.Advice
+			t.r.NoName(model.AliasBroken, "%s", why.Text)
+			t.r.Object, t.r.Advice = explain.ServiceRef(why.Missing), why.Advice
 		}
 	case s.Headless:
 		t.headless(s)
 	case len(s.ClusterIPs) == 0:
-		t.r.NoName("Service %s has no address yet", s.Name)
+		t.r.NoName(model.AddressMissing, "Service %s has no address yet", s.Name)
 		t.r.Advise("`kubectl -n %s describe service %s` says what happened to it", s.Name.Namespace, s.Name.Name)
 	default:
 		if t.from.Kind == explain.FromLAN {
@@ -146,7 +153,8 @@ func (t *trace) address(a netip.Addr) error {
 		return nil
 	}
 	if o := t.from; o.Kind == explain.FromLAN && o.Addr.IsValid() && t.Outside.KeptOut(o.Addr, a) {
-		t.r.Drop("the machine that runs minato lets only itself connect to the cluster, and %s is another one", o.Addr)
+		t.r.Drop(model.HostBlocks,
+			"the machine that runs minato lets only itself connect to the cluster, and %s is another one", o.Addr)
 		t.r.Advise("let other machines in: `minato up --replace --lan-access`")
 		return nil
 	}

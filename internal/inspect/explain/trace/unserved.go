@@ -30,12 +30,12 @@ func (t *trace) unserved() {
 		return
 	}
 	if t.InServiceRange(a.Addr()) {
-		t.r.Drop("no Service has the address %s", a.Addr())
-		if t.from.unrouted() {
+		t.r.Drop(model.AddressUnused, "no Service has the address %s", a.Addr())
+		if t.madeUpAddress(); t.from.unrouted() {
 			t.endUnrouted("in the range of ClusterIPs, though no Service has it")
 		}
-		t.r.Advise("`kubectl get services -A` lists all Services; a Service that was created again has a new address but " +
-			"the same name")
+		t.r.Advise("%sa Service that was created again has a new address but the same name",
+			t.Kubectl("`kubectl get services -A` lists all Services; "))
 		return
 	}
 	t.toOutside()
@@ -47,13 +47,14 @@ func (t *trace) ofService(s *model.Service) bool {
 	a := t.r.Addr
 	switch {
 	case !s.Proxied:
-		t.r.Drop("Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", s.Name)
+		t.r.Drop(model.ClassUnserved,
+			"Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", s.Name)
 		t.r.Advise("remove the label, and minato serves it")
 	case slices.Contains(s.ClusterIPs, a.Addr()) && t.from.unrouted():
 		t.endUnrouted("a ClusterIP")
 		adviseOutside(t.r, s)
 	case slices.Contains(s.ClusterIPs, a.Addr()):
-		t.r.Refuse("Service %s has no port %d/%s", s.Name, a.Port(), t.r.Protocol)
+		t.r.Refuse(model.PortMissing, "Service %s has no port %d/%s", s.Name, a.Port(), t.r.Protocol)
 		if t.IPTables { // it has rules only for the ports, and other packets follow the default route
 			t.r.Verdict = explain.Dropped
 		}
@@ -61,7 +62,8 @@ func (t *trace) ofService(s *model.Service) bool {
 	case slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
 		return f.Kind == model.LoadBalancer && !f.Machine && f.Addr.Addr() == a.Addr()
 	}):
-		t.r.Drop("Service %s has no port %d/%s at its load balancer address", s.Name, a.Port(), t.r.Protocol)
+		t.r.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", s.Name, a.Port(),
+			t.r.Protocol)
 		if slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Foreign && f.Addr.Addr() == a.Addr() }) {
 			t.r.Notef("the address is in no pool of minato, so another program may answer at its other ports")
 		}
@@ -76,22 +78,23 @@ func (t *trace) ofService(s *model.Service) bool {
 // advisePort lists the ports, and recognizes two common mistakes: the wrong protocol, and the pods' port.
 func advisePort(r *explain.Result, s *model.Service, port uint16) {
 	r.Advise("its ports are %s", explain.PortList(s))
-	d := explain.Diagnosis{Cause: fmt.Sprintf("Service %s has only %s", s.Name, explain.PortList(s)),
-		Cure: fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port)}
+	d := model.Finding{Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.PortList(s)),
+		Fix: fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port)}
+	r.Object = explain.ServiceRef(s.Name)
 	defer func() { r.Blame(d) }()
 	for _, p := range s.Ports {
 		if p.NodePort == port {
-			d = explain.Diagnosis{Cause: fmt.Sprintf("%d is its NodePort, which answers only at the addresses of nodes", port),
-				Cure: fmt.Sprintf("connect to port %d", p.Port)}
-			r.Advise("%s: here the port is %d", d.Cause, p.Port)
+			d = model.Finding{Text: fmt.Sprintf("%d is its NodePort, which answers only at the addresses of nodes", port),
+				Fix: fmt.Sprintf("connect to port %d", p.Port)}
+			r.Advise("%s: here the port is %d", d.Text, p.Port)
 			return
 		}
 		if p.Port == port {
 			r.Advise("it has %d/%s: --protocol %s asks for that", p.Port, p.Protocol, p.Protocol)
 			if r.Protocol != p.Protocol.String() {
-				d.Cure = fmt.Sprintf("if the program expects %s, add `protocol: %s` to the port", r.Protocol,
+				d.Fix = fmt.Sprintf("if the program expects %s, add `protocol: %s` to the port", r.Protocol,
 					strings.ToUpper(r.Protocol))
-				r.Advise("%s", d.Cure)
+				r.Advise("%s", d.Fix)
 			}
 			return
 		}
@@ -101,7 +104,7 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 			for _, p := range s.Ports {
 				if p.Name == b.PortName {
 					r.Advise("%d is the pods' port (targetPort): the Service's is %d", port, p.Port)
-					d = explain.Diagnosis{Cause: r.Advice[len(r.Advice)-1], Cure: fmt.Sprintf("connect to port %d", p.Port)}
+					d = model.Finding{Text: r.Advice[len(r.Advice)-1], Fix: fmt.Sprintf("connect to port %d", p.Port)}
 				}
 			}
 			return
@@ -121,15 +124,17 @@ func (t *trace) toMachine(source, why string) {
 // toPod ends at a pod's own address, without a Service. It returns false if the address belongs to no pod.
 func (t *trace) toPod(a netip.AddrPort) bool {
 	node := t.NodeOfPods(a.Addr())
-	b := t.Backend(func(b *model.Backend) bool { return b.Addr.Addr() == a.Addr() && (node != nil || b.Target != "") })
-	if b == nil {
+	b := t.BackendAt(a.Addr())
+	if b == nil || node == nil && b.Target == "" {
 		b = t.podBehindNothing(a, node)
 	}
 	switch {
 	case b == nil && node == nil:
 		return false
 	case b == nil:
-		t.r.Refuse("no pod has the address %s: %s, which has the range, says unreachable", a.Addr(), node.Name)
+		t.r.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable", a.Addr(),
+			node.Name)
+		t.madeUpAddress()
 		t.r.Advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
 		return true
 	case t.from.unrouted():
@@ -149,9 +154,10 @@ func (t *trace) toOutside() {
 	a := t.r.Addr.Addr()
 	n := t.Snapshot.NodeNamed(t.from.Node)
 	if n != nil && len(n.Addrs) > 0 && !n.Addr(a.Is6()).IsValid() {
-		t.r.Refuse("%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", a,
+		t.r.Refuse(model.AddressUnreachable,
+			"%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", a,
 			n.Name, explain.FamilyOf(a))
-		t.r.Blame(explain.Diagnosis{Cure: "use an address of the other family, or give the nodes addresses of this one"})
+		t.r.Blame(model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
 		return
 	}
 	t.r.Deliver("%s is outside the cluster: no Service has it", a)
@@ -248,8 +254,8 @@ func (t *trace) adviseNodePorts(port uint16) {
 					t.r.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
 					t.unallocated(s)
 					if p.Port == port && p.NodePort != port && !t.r.Addr.Addr().IsLoopback() {
-						t.r.Blame(explain.Diagnosis{Cure: fmt.Sprintf("connect to port %d of a node", p.NodePort),
-							Cause: fmt.Sprintf("port %d of Service %s is only at %s; the nodes have its NodePort %d", port, s.Name,
+						t.r.Blame(model.Finding{Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
+							Text: fmt.Sprintf("port %d of Service %s is only at %s; the nodes have its NodePort %d", port, s.Name,
 								ownAddresses(s), p.NodePort)})
 					}
 				}
@@ -258,5 +264,13 @@ func (t *trace) adviseNodePorts(port uint16) {
 		if len(t.r.Advice) > before {
 			return
 		}
+	}
+}
+
+// madeUpAddress is for an address that nothing has, in a range whose addresses only a cluster gives out.
+func (t *trace) madeUpAddress() {
+	if t.Planned {
+		t.r.Unsure(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
+			t.r.Addr.Addr()).Fixf("use a name, or ask the cluster with --context"))
 	}
 }

@@ -43,28 +43,65 @@ type rendered struct {
 func (r *rendered) locate(field string) document.Position {
 	head := document.Lenient[document.Head](r.value)
 	own := r.original(head)
+	if key, ok := strings.CutPrefix(field, "data["); ok && own.Head().Kind != head.Kind {
+		return cmp.Or(r.generated(head.Metadata.Name, strings.TrimSuffix(key, "]")), own.Locate(field))
+	}
 	path := strings.FieldsFunc(document.Dotted(field), func(c rune) bool { return c == '.' })
 	now := valueAt(own.With(r.value), field)
 	if len(path) == 0 || bytes.Equal(now, valueAt(own, field)) {
 		return own.Locate(field)
 	}
 	keys := slices.DeleteFunc(path, func(key string) bool { _, err := strconv.Atoi(key); return err == nil })
-	key := keys[len(keys)-1]
-	for _, p := range r.patches {
-		at, found := p.Search(key, strings.Trim(string(now), `"`))
-		if !found {
-			at, found = p.Search(key)
-		}
-		// Nearly every patch has a name, so the key before it must be there too.
-		switch {
-		case !found || !p.mayChange(head) || !p.Mentions(keys[max(0, len(keys)-2)]):
-		case p.inline != nil:
-			return p.inline.Locate(p.field)
-		default:
-			return at
-		}
+	key, value := keys[len(keys)-1], strings.Trim(string(now), `"`)
+	parent := keys[max(0, len(keys)-2)]
+	if at, found := r.inPatch(head, parent, key, value); found {
+		return at
+	}
+	if at, found := own.Search(key, value); found && key == "value" { // a patch has moved the variable in its list
+		return at
+	}
+	if at, found := r.inPatch(head, parent, key); found {
+		return at
 	}
 	return own.Locate(field)
+}
+
+// generated returns the source of a key of a generated ConfigMap: a whole file, or the line that assigns the key.
+func (r *rendered) generated(name, key string) document.Position {
+	if file := GeneratorFile(r.file, name, key); file != "" {
+		return document.Position{File: r.Name(file)}
+	}
+	files := []string{r.file}
+	for _, g := range document.Lenient[Kustomization](r.firstOf(r.file).At("")).ConfigMapGenerator {
+		for _, file := range g.EnvSources {
+			if strings.Contains(name, g.Name) {
+				files = append(files, resolve(filepath.Dir(r.file), file))
+			}
+		}
+	}
+	for _, file := range slices.Backward(files) {
+		for _, d := range r.documentsOf(file) {
+			if at, found := d.Search(key + "="); found {
+				return at
+			}
+		}
+	}
+	return document.Position{}
+}
+
+// inPatch returns the first line with some words in the patches of an object. Nearly every patch has a name, so the
+// key of the parent must be there too.
+func (r *rendered) inPatch(o document.Head, parent string, words ...string) (document.Position, bool) {
+	for _, p := range r.patches {
+		switch at, found := p.Search(words...); {
+		case !found || !p.mayChange(o) || !p.Mentions(parent):
+		case p.inline != nil:
+			return p.inline.Locate(p.field), true
+		default:
+			return at, true
+		}
+	}
+	return document.Position{}, false
 }
 
 // original returns the document that an object was rendered from, or else the start of its file.

@@ -38,6 +38,7 @@ type Maker struct {
 	Namespace string // of its objects; empty if they may be in any namespace
 	Release   string // the word that their names are likely to have; may be empty
 	Values    []byte // its settings
+	Chart     bool   // Helm could render it, and was not asked to
 }
 
 // add adds documents of whose deployers only the charts can be followed. at is nil without Helm.
@@ -51,6 +52,7 @@ func (r *Root) add(at *place, documents []*document.Document) {
 			if one.chart != nil && at != nil {
 				r.releases = append(r.releases, one)
 			} else {
+				one.Chart = one.chart != nil
 				r.leaveOut(one)
 			}
 		}

@@ -1,0 +1,46 @@
+package dashboard
+
+import (
+	"maps"
+	"slices"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/check"
+	"minato/internal/model"
+)
+
+// withCallers adds the pods that stand for the workloads with calls to those that the flows have named.
+func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[string]model.ObjectRef {
+	all := map[string]model.ObjectRef{}
+	maps.Copy(all, known)
+	for _, c := range calls {
+		all[c.Pod.String()] = c.Workload()
+	}
+	return all
+}
+
+// addCall draws a call that a workload is configured to make, if it is meant for a Service. The setting may be unused,
+// so its own mistake is only a doubt.
+func (g *graph) addCall(c *check.Call) {
+	f, doubtful := g.found.doubtful[c]
+	name, e := explain.ObjectName(c.Service), Edge{Outcome: Passes}
+	if c.Service == "" && f.Cause.Kind == "Service" {
+		name = f.Cause.ObjectName
+	}
+	s, label := g.snapshot.Service(name), c.To
+	if s == nil && (!doubtful || name.Name == "") || c.Verdict != explain.Delivered && !doubtful &&
+		c.Code != model.NoEndpoints {
+		return
+	}
+	to := g.end(serviceRef(name))
+	if s == nil {
+		to.Detail = "not found"
+	} else if i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Port == c.Port }); i >= 0 {
+		e, label = g.toPort(s, i, false), portText(s.Ports[i])
+	}
+	if doubtful && e.Outcome == Passes {
+		e.Outcome, e.Reason = Doubtful, f.Reason
+	}
+	e.Question = Question{From: "pod/" + c.Pod.String(), To: c.Address, Namespace: c.Namespace}
+	g.connectClient(c.Workload(), to, label, e)
+}

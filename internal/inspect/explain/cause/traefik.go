@@ -1,0 +1,239 @@
+package cause
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+	"minato/internal/route/table"
+	"minato/internal/text/typo"
+)
+
+// Traefik finds the routes of Traefik for a request, and says why one does not work.
+type Traefik struct{ *Cluster }
+
+// Traefik returns the causes for IngressRoutes.
+func (c *Cluster) Traefik() Traefik { return Traefik{c} }
+
+// Pods returns the ready pods of Traefik as "namespace/name", as far as they are known.
+func (t Traefik) Pods() (names []string) {
+	if t.World.Pods == nil || t.Only != nil {
+		return nil
+	}
+	for _, p := range t.World.Pods.Match(model.TraefikSelector) {
+		if p.Trouble == "" && !p.Ended() {
+			names = append(names, p.Namespace+"/"+p.Name)
+		}
+	}
+	return names
+}
+
+// Absent reports whether nothing is known to serve the routes. Only with `minato up` is that certain.
+func (t Traefik) Absent() bool { return t.Instance && len(t.Pods()) == 0 }
+
+// NoEffect words that nothing serves a route.
+func NoEffect(route model.ObjectRef) string {
+	return fmt.Sprintf("%s has no effect: minato does not serve its kind, and no Traefik runs in this cluster", route)
+}
+
+// Candidate is a route that may take a request.
+type Candidate struct {
+	*model.TraefikRoute
+	Matches netpol.Answer
+	Why     string // that is unknown
+}
+
+// Candidates returns the routes that may match a URL, in the order in which Traefik tries them. Of two equal rules in
+// one object, the later one counts.
+func (t Traefik) Candidates(u *url.URL) (all []Candidate) {
+	q := traefikRequest{host: table.Hostname(u.Host), path: traefikPath(u.EscapedPath())}
+	for _, r := range slices.Backward(t.Vendors.Routes) {
+		c := Candidate{r, q.matches(r.Match), "minato evaluates only Host, Path and PathPrefix"}
+		if r.Ref.Kind != model.KindIngressRoute {
+			c.Matches = min(netpol.Unknown, netpol.Is(explain.UsesTLS(u) && NamesHost(r.Match, q.host)))
+			c.Why = "it may take the TLS connection before HTTP"
+		}
+		if entry := atEntryPoint(r, u); entry < c.Matches {
+			c.Matches, c.Why = entry, "the ports of its entry points are not known"
+		}
+		if c.Matches != netpol.No {
+			all = append(all, c)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Candidate) int {
+		return cmp.Or(cmp.Compare(b.Ref.Kind, a.Ref.Kind), cmp.Compare(b.Priority, a.Priority))
+	})
+	return all
+}
+
+// atEntryPoint knows the entry points of Traefik's chart, which has TLS for all routes of websecure.
+func atEntryPoint(r *model.TraefikRoute, u *url.URL) (a netpol.Answer) {
+	own, port := "web", "80"
+	if explain.UsesTLS(u) {
+		own, port = "websecure", "443"
+	} else if r.TLS {
+		return netpol.No
+	}
+	for _, name := range r.EntryPoints {
+		if name == own && cmp.Or(u.Port(), port) == port {
+			return netpol.Yes
+		} else if name == own || name != "web" && name != "websecure" {
+			a = netpol.Unknown
+		}
+	}
+	return max(a, netpol.Is(len(r.EntryPoints) == 0))
+}
+
+// traefikPath decodes and cleans a path as Traefik 3 does. Reserved characters stay escaped.
+func traefikPath(escaped string) string {
+	decoded := escape.ReplaceAllStringFunc(escaped, func(code string) string {
+		if c, _ := url.PathUnescape(code); !strings.ContainsAny(c, ":/?#[]@!$&'()*+,;=%") { // the pattern makes it valid
+			return c
+		}
+		return code
+	})
+	clean := path.Clean("/" + decoded)
+	if strings.HasSuffix(decoded, "/") && clean != "/" {
+		return clean + "/"
+	}
+	return clean
+}
+
+var escape = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
+
+type traefikRequest struct{ host, path string }
+
+func (q traefikRequest) matches(m model.Matcher) netpol.Answer {
+	switch m.Name {
+	case "!":
+		return netpol.Yes - q.matches(m.Parts[0])
+	case "&&":
+		return min(q.matches(m.Parts[0]), q.matches(m.Parts[1]))
+	}
+	a := netpol.No
+	for _, part := range m.Parts {
+		a = max(a, q.matches(part))
+	}
+	for _, value := range m.Args {
+		a = max(a, q.has(m.Name, value))
+	}
+	return a
+}
+
+// has applies a function to one value. An expression only rules a request out: Traefik 2 reads it in another way, and
+// has templates in braces.
+func (q traefikRequest) has(function, value string) netpol.Answer {
+	switch {
+	case template.MatchString(value):
+	case function == "host":
+		return netpol.Is(isHost(value, q.host))
+	case function == "path":
+		return netpol.Is(q.path == value)
+	case function == "pathprefix":
+		return netpol.Is(strings.HasPrefix(q.path, value))
+	case function == "hostregexp", function == "pathregexp":
+		text := map[string]string{"hostregexp": q.host, "pathregexp": q.path}[function]
+		if matched, err := regexp.MatchString(value, text); err == nil && !matched {
+			return netpol.No
+		}
+	}
+	return netpol.Unknown
+}
+
+var template = regexp.MustCompile(`\{[A-Za-z_]\w*[:}]`)
+
+func isHost(value, host string) bool {
+	value = strings.ToLower(strings.TrimSuffix(value, "."))
+	_, parent, _ := strings.Cut(host, ".")
+	return value == host || value == "*."+parent
+}
+
+// hostsOf returns the hosts that a rule asks for by name.
+func hostsOf(m model.Matcher) (all []string) {
+	if m.Name == "host" || m.Name == "hostsni" {
+		return m.Args
+	}
+	for _, part := range m.Parts {
+		if m.Name != "!" {
+			all = append(all, hostsOf(part)...)
+		}
+	}
+	return all
+}
+
+// NamesHost reports whether a rule asks for a host by name.
+func NamesHost(m model.Matcher, host string) bool {
+	return slices.ContainsFunc(hostsOf(m), func(value string) bool { return isHost(value, host) })
+}
+
+// RoutesFor returns the routes that name a host.
+func (t Traefik) RoutesFor(host string) []*model.TraefikRoute {
+	return slices.DeleteFunc(slices.Clone(t.Vendors.Routes),
+		func(r *model.TraefikRoute) bool { return !NamesHost(r.Match, host) })
+}
+
+// Similar returns a host of some route that may be meant; empty if there is none.
+func (t Traefik) Similar(host string) string {
+	for _, r := range t.Vendors.Routes {
+		for _, other := range hostsOf(r.Match) {
+			if typo.Similar(other, host) {
+				return other
+			}
+		}
+	}
+	return ""
+}
+
+// Port returns the port of a backend. It is nil if there is a problem, and for a Service that is an ExternalName or
+// that the account may not read.
+func (t Traefik) Port(r *model.TraefikRoute, b model.TraefikBackend) (port *model.Port, problem model.VendorProblem) {
+	s, problem := t.Snapshot.Service(b.Service), model.VendorProblem{In: b.In, Field: b.Field + ".name"}
+	switch {
+	case !t.Visible(b.Service.Namespace), s != nil && s.Type == model.TypeExternalName:
+		return nil, problem
+	case s == nil:
+		fix := cmp.Or(t.Ingresses().SimilarBackend(b.Service, model.Port{Port: b.Port, Name: b.PortName}),
+			fmt.Sprintf("create Service %s, or name another one in %s", b.Service, b.In))
+		if namespace := t.NamespaceWith(b.Service.Name); namespace != "" {
+			fix = fmt.Sprintf("Service %s is in namespace %s: move %s there", b.Service.Name, namespace, b.In)
+		}
+		problem.Finding = model.BackendMissing.With("there is no Service "+b.Service.String(), fix)
+	default:
+		for i, p := range s.Ports {
+			if p.Port == b.Port || b.PortName != "" && p.Name == b.PortName {
+				if port = &s.Ports[i]; p.Protocol == r.Protocol() {
+					break
+				}
+			}
+		}
+		if port != nil {
+			return port, problem
+		}
+		written := cmp.Or(b.PortName, fmt.Sprint(b.Port))
+		problem.Field, problem.Finding = b.Field+".port", model.BackendPortMissing.Findingf("Service %s has no port %s",
+			b.Service, written).Fixf("in %s, name a port of the Service, not of its pods: %s", b.In, explain.PortList(s))
+		if explain.Number(b.PortName) != 0 {
+			problem.Fix = "remove the quotes, which make a name of the number"
+		}
+	}
+	problem.Cause = explain.ServiceRef(b.Service)
+	return nil, problem
+}
+
+// Problems returns all reasons for which Traefik skips a route for HTTP, or a backend of another one.
+func (t Traefik) Problems(r *model.TraefikRoute) []model.VendorProblem {
+	all := slices.Clone(r.Problems)
+	for _, b := range r.Backends {
+		if _, problem := t.Port(r, b); problem.Text != "" {
+			all = append(all, problem)
+		}
+	}
+	return all
+}

@@ -1,0 +1,72 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// settle is the fix for a gap about policies.
+func (p *policyCheck) settle() string {
+	if p.Planned {
+		return "try the real connection on the cluster, with --context and --probe"
+	}
+	return "try the real connection with --probe"
+}
+
+// doubtAllowed notes why a direction that no policy is known to deny may be denied all the same. It matters only if the
+// connection is delivered.
+func (p *policyCheck) doubtAllowed(step string, j judgement, protocol model.Protocol) {
+	if step == explain.StepDNS && protocol != model.UDP || len(j.policies) == 0 {
+		return
+	}
+	what := fmt.Sprintf("%s from %s to %s at %d/%s", j.direction, j.from.name, j.to.name, j.port, protocol)
+	switch from := p.r.From; {
+	case j.overruling.Name != "":
+		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may deny %s, by a rule that minato does not evaluate",
+			j.overruling, what).Fixf("%s", p.settle()))
+	case j.Allowed != netpol.Unknown:
+		p.noteAssumption(j, protocol)
+	case step != explain.StepProxy && from.Assumed:
+		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block some clients", named(j.Policies)).
+			Fixf("name the client with --from pod/%s/NAME", from.Namespace))
+	case step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():
+		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block some clients", named(j.Policies)).
+			Fixf("give the client's address with --from ADDRESS"))
+	default:
+		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may deny %s: %s", named(j.Policies), what,
+			cmp.Or(cmp.Or(j.doubts...), "that depends on labels or addresses that are not known here")).
+			Fixf("%s", p.settle()))
+	}
+}
+
+// doubtDenial says so if a policy that is not evaluated may allow each direction that is denied.
+func (p *policyCheck) doubtDenial(d *denial) {
+	for _, j := range d.judgements {
+		p.noteAssumption(j, d.protocol)
+	}
+	if !slices.ContainsFunc(d.judgements, func(j judgement) bool { return j.overruling.Name == "" }) {
+		p.r.Unsure(model.UncheckedPolicy.Findingf("%s may allow the connection, by a rule that minato does not evaluate",
+			d.judgements[0].overruling).Fixf("%s", p.settle()))
+	}
+}
+
+// noteAssumption names the range that was assumed for the peer's address, if the decision depends on it.
+func (p *policyCheck) noteAssumption(j judgement, protocol model.Protocol) {
+	if len(j.Policies) == 0 || p.Brief {
+		return
+	}
+	c := j.connection(protocol)
+	_, peer := j.peer(&c)
+	note := map[netpol.Range]string{
+		netpol.Private: "assuming that pods have private addresses, in 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
+		netpol.Public:  "assuming that " + peer.Name + " has a public address"}[peer.Assumed]
+	peer.Assumed = netpol.Anywhere
+	if note != "" && netpol.Decide(j.policies, j.direction, c).Allowed != j.Allowed && !slices.Contains(p.r.Notes, note) {
+		p.r.Notef("%s", note)
+	}
+}

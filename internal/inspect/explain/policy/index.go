@@ -1,0 +1,57 @@
+package policy
+
+import (
+	"slices"
+
+	"minato/internal/model"
+	"minato/internal/model/netpol"
+)
+
+// policyIndex finds the few policies of a namespace that may select a pod. The key is a label that a policy needs, or
+// the zero value.
+type policyIndex map[[2]string][]int
+
+func indexOf(all []model.NetworkPolicy) policyIndex {
+	uses, index := map[[2]string]int{}, policyIndex{}
+	for _, p := range all {
+		for _, label := range neededLabels(p.Pods) {
+			uses[label]++
+		}
+	}
+	for i, p := range all {
+		var rarest [2]string
+		if labels := neededLabels(p.Pods); len(labels) > 0 {
+			rarest = slices.MinFunc(labels, func(a, b [2]string) int { return uses[a] - uses[b] })
+		}
+		index[rarest] = append(index[rarest], i)
+	}
+	return index
+}
+
+// neededLabels returns the labels that every pod has which a selector matches.
+func neededLabels(s model.Selector) (all [][2]string) {
+	for _, r := range s {
+		if len(r.Values) == 1 && !r.Not && r.Key != model.AccountLabel && r.Key != model.UnknownLabel {
+			all = append(all, [2]string{r.Key, r.Values[0]})
+		}
+	}
+	return all
+}
+
+// policiesOf returns at least those policies that select a pod, in their usual order.
+func (f *Facts) policiesOf(pod *netpol.Pod) (some []model.NetworkPolicy) {
+	all := f.policies(pod.Namespace)
+	if len(all) == 0 || !pod.Labels.Complete {
+		return all
+	}
+	index := f.selectors(pod.Namespace)
+	found := slices.Clone(index[[2]string{}])
+	for key, value := range pod.Labels.Known {
+		found = append(found, index[[2]string{key, value}]...)
+	}
+	slices.Sort(found)
+	for _, i := range found {
+		some = append(some, all[i])
+	}
+	return some
+}

@@ -1,0 +1,54 @@
+package trace
+
+import (
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/inspect/explain/policy"
+	"minato/internal/model"
+)
+
+// Tracer follows many connections of pods in one World. It gives only their verdicts and diagnoses: it asks no node,
+// looks up no name outside the cluster, and lets a few backends of a Service stand for all.
+type Tracer struct {
+	*cause.Cluster
+	facts *policy.Facts
+}
+
+// NewTracer needs a World with Pods.
+func NewTracer(w explain.World) Tracer {
+	w.Resolve, w.Denials = nil, nil
+	c := cause.New(w)
+	c.Brief = true
+	return Tracer{c, policy.NewFacts(c)}
+}
+
+// Follow explains a connection from a pod, to a destination with a name or an address.
+func (all Tracer) Follow(from model.Pod, to explain.Destination) (explain.Result, error) {
+	r := explain.Result{From: explain.OriginOfPod(from), Protocol: to.Protocol.String()}
+	t := &trace{Cluster: all.Cluster, facts: all.facts, to: to, r: &r, followed: map[hop]outcome{},
+		from: client{Origin: r.From, world: all.Cluster, indirect: true}}
+	var err error
+	if to.Name != "" {
+		err = t.name()
+	} else {
+		err = t.address(to.Addr)
+	}
+	if err != nil {
+		return r, err
+	}
+	if t.applyPolicies(); t.translating == nil { // otherwise the Service has chosen the port, and has that finding
+		t.checkPrograms()
+	}
+	r.Settle()
+	return r, nil
+}
+
+const sampleSize = 3
+
+// sample returns the first, the middle and the last backend, which are likely to differ if any do.
+func sample(all []*model.Backend) []*model.Backend {
+	if len(all) <= sampleSize {
+		return all
+	}
+	return []*model.Backend{all[0], all[len(all)/2], all[len(all)-1]}
+}

@@ -1,0 +1,58 @@
+package model
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Caller is a workload, with the addresses that its settings name.
+type Caller struct {
+	Pod   Pod // stands for all of its pods
+	Calls []Call
+}
+
+// Call is an address that a workload is configured to connect to. It has no user information, path or query.
+type Call struct {
+	Scheme string // may be empty
+	Host   string
+	Port   uint16 // 0 if it is not known
+	// Guess says that nothing but its form makes the text an address. It may be anything, and so it counts only if it
+	// names something in the cluster.
+	Guess bool
+	// At is where the host is written. PortAt differs if the port has a setting of its own.
+	At, PortAt Setting
+}
+
+// Setting is a place in the configuration of a pod.
+type Setting struct {
+	Name      string // of the variable, the file or the flag
+	ConfigMap string // empty: it is in the pod
+	Field     string // in that object, such as "spec.containers[0].env[1].value"
+	Line      int    // within the value, counted from 0
+}
+
+// Address returns the host, with the port if that is known.
+func (c Call) Address() string {
+	if c.Port == 0 {
+		return c.Host
+	} else if strings.Contains(c.Host, ":") {
+		return fmt.Sprintf("[%s]:%d", c.Host, c.Port)
+	}
+	return fmt.Sprintf("%s:%d", c.Host, c.Port)
+}
+
+func (c Call) String() string {
+	if c.Scheme == "" {
+		return c.Address()
+	}
+	return c.Scheme + "://" + c.Address()
+}
+
+// SchemePort returns the port that a URL has by default; 0 if its scheme is not known.
+func SchemePort(scheme string) uint16 {
+	return schemePorts[scheme]
+}
+
+var schemePorts = map[string]uint16{"http": 80, "ws": 80, "https": 443, "wss": 443, "grpc": 443, "redis": 6379,
+	"rediss": 6379, "postgres": 5432, "postgresql": 5432, "mysql": 3306, "mariadb": 3306, "mongodb": 27017, "amqp": 5672,
+	"amqps": 5671, "mqtt": 1883, "mqtts": 8883, "nats": 4222, "ldap": 389, "ldaps": 636}

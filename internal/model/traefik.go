@@ -1,0 +1,83 @@
+package model
+
+import "fmt"
+
+// TraefikRoute is one route of an IngressRoute, an IngressRouteTCP or an IngressRouteUDP. Only explain reads them.
+type TraefikRoute struct {
+	Ref         ObjectRef
+	Index       int // in spec.routes
+	Rule        string
+	Match       Matcher
+	Priority    int
+	EntryPoints []string
+	TLS         bool
+	Backends    []TraefikBackend // with those of its TraefikServices
+	// Problems make Traefik skip the route.
+	Problems []VendorProblem
+	// Gaps are reasons why Traefik may skip the route, or answer in place of its backends.
+	Gaps      Findings
+	Unchecked []string // the other parts that are not evaluated
+	Provider  string   // a service of Traefik itself or of another provider, such as "api@internal"
+}
+
+// Traefik's kinds of routes.
+const (
+	KindIngressRoute    = "IngressRoute"
+	KindIngressRouteTCP = "IngressRouteTCP"
+	KindIngressRouteUDP = "IngressRouteUDP"
+)
+
+// Protocol returns that of the route's backends.
+func (r *TraefikRoute) Protocol() Protocol {
+	if r.Ref.Kind == KindIngressRouteUDP {
+		return UDP
+	}
+	return TCP
+}
+
+// Field returns the place of the route in its object.
+func (r *TraefikRoute) Field() string { return fmt.Sprintf("spec.routes[%d]", r.Index) }
+
+func (r *TraefikRoute) String() string { return fmt.Sprintf("%s, routes[%d]", r.Ref, r.Index) }
+
+// Matcher is a part of a rule: an operator with its Parts, or a function with its Args.
+type Matcher struct {
+	Name  string // "&&", "||", "!", or the function in lower case
+	Parts []Matcher
+	Args  []string
+}
+
+// TraefikBackend is a port of a Service, by its number or else by its name.
+type TraefikBackend struct {
+	In       ObjectRef // the route or a TraefikService
+	Field    string
+	Service  ServiceName
+	Port     uint16
+	PortName string
+	Share    float64 // of the requests; 0 for a mirror
+	External bool    // Traefik is known to follow an ExternalName
+}
+
+// VendorProblem is a Finding about a field of an object of another API.
+type VendorProblem struct {
+	Finding
+	In    ObjectRef
+	Field string
+}
+
+// Vendors are the objects of other APIs that decide about connections.
+type Vendors struct {
+	Policies map[string][]NetworkPolicy // by namespace; "" has those of the whole cluster
+	Cilium   bool                       // some of them are Cilium's, so it enforces all policies
+	Routes   []*TraefikRoute
+	// Problems are about the policies that their controller rejects, or that minato cannot read.
+	Problems []VendorProblem
+	// The kinds that the account may not list.
+	UnreadPolicies, UnreadRoutes []string
+}
+
+// TraefikSelector matches the pods of Traefik's chart, which k3s uses too.
+const TraefikSelector = "app.kubernetes.io/name=traefik"
+
+// AskTraefik is the fix for a gap in what is known about a route.
+const AskTraefik = "on the cluster, try --probe, or look at the router in Traefik's dashboard"

@@ -1,0 +1,86 @@
+package kube
+
+import (
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/source/settings"
+)
+
+// samples has one pod of each workload: the newest, which has the current settings.
+type samples map[model.ObjectRef]sample
+
+type sample struct {
+	model.Pod
+	object *corev1.Pod
+}
+
+// add passes over the pods that run nowhere. Those of a CronJob count after their end too, because more will come.
+func (all *samples) add(o *corev1.Pod, p model.Pod) {
+	w := p.Workload()
+	if p.Node == "" || p.Ended() && w.Kind != "CronJob" {
+		return
+	}
+	if *all == nil {
+		*all = samples{}
+	}
+	if old, ok := (*all)[w]; !ok || old.object.CreationTimestamp.Before(&o.CreationTimestamp) {
+		(*all)[w] = sample{p, o}
+	}
+}
+
+// Callers returns the workloads of a namespace whose settings have addresses; "" stands for all. It reads no Secrets.
+func (p *Pods) Callers(namespace string) (all []model.Caller) {
+	switch {
+	case p.held != nil:
+	case namespace == "":
+		p.anywhere(source.Query{})
+	default:
+		p.In(namespace)
+	}
+	workloads := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.samples), model.ObjectRef.Compare),
+		func(w model.ObjectRef) bool { return namespace != "" && w.Namespace != namespace })
+	configMaps := p.configMaps(namespace, workloads)
+	var finder settings.Finder
+	for _, w := range workloads {
+		s := p.samples[w]
+		calls := finder.Calls(s.object, func(name string) *corev1.ConfigMap {
+			return configMaps[model.ObjectName{Namespace: w.Namespace, Name: name}]
+		})
+		if len(calls) > 0 {
+			all = append(all, model.Caller{Pod: s.Pod, Calls: calls})
+		}
+	}
+	return all
+}
+
+// configMaps returns those that some workloads use. It lists them once, or else in each namespace.
+func (p *Pods) configMaps(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
+	if p.Client == nil {
+		return p.held.configMaps
+	}
+	used, namespaces := map[model.ObjectName]*corev1.ConfigMap{}, map[string]bool{}
+	for _, w := range workloads {
+		settings.Of(p.samples[w].object, func(name string) *corev1.ConfigMap {
+			used[model.ObjectName{Namespace: w.Namespace, Name: name}], namespaces[w.Namespace] = nil, true
+			return nil
+		})
+	}
+	keep := func(o *corev1.ConfigMap) {
+		if _, ok := used[source.NameOf(o)]; ok {
+			used[source.NameOf(o)] = o
+		}
+	}
+	if len(namespaces) > 1 && ReaderOf(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},
+		func(o source.Object) { keep(o.(*corev1.ConfigMap)) }) == nil {
+		return used
+	}
+	for _, namespace := range slices.Sorted(maps.Keys(namespaces)) {
+		each(p, source.ConfigMapKind, source.Query{Namespace: namespace}, keep)
+	}
+	return used
+}
