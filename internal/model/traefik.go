@@ -5,8 +5,8 @@ import "fmt"
 // TraefikRoute is one route of an IngressRoute, an IngressRouteTCP or an IngressRouteUDP. Only explain reads them.
 type TraefikRoute struct {
 	Ref         ObjectRef
-	Index       int // in spec.routes
-	Rule        string
+	Index       int    // in spec.routes
+	Rule        string // without the values of headers and queries, which may be secret
 	Match       Matcher
 	Priority    int
 	EntryPoints []string
@@ -69,7 +69,9 @@ type VendorProblem struct {
 type Vendors struct {
 	Policies map[string][]NetworkPolicy // by namespace; "" has those of the whole cluster
 	Cilium   bool                       // some of them are Cilium's, so it enforces all policies
-	Routes   []*TraefikRoute
+	// GuardsEnvoy is a policy with ingress rules for Cilium's own proxy; zero if there is none.
+	GuardsEnvoy ObjectRef
+	Routes      []*TraefikRoute
 	// Problems are about the policies that their controller rejects, or that minato cannot read.
 	Problems []VendorProblem
 	// The kinds that the account may not list.

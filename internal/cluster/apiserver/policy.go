@@ -122,6 +122,8 @@ func poolRole() (rbacv1.Role, rbacv1.RoleBinding) {
 // addresses and Events. It needs Secrets for the certificates of Ingresses, and RBAC cannot restrict access to one type
 // of Secret.
 func agentRole() rbacv1.ClusterRole {
+	traefik := []string{"ingressroutes", "ingressroutetcps", "ingressrouteudps", "middlewares", "middlewaretcps",
+		"traefikservices", "serverstransports", "tlsoptions"}
 	rule := func(group string, verbs []string, resources ...string) rbacv1.PolicyRule {
 		return rbacv1.PolicyRule{APIGroups: []string{group}, Verbs: verbs, Resources: resources}
 	}
@@ -142,8 +144,8 @@ func agentRole() rbacv1.ClusterRole {
 				"mutatingwebhookconfigurations"),
 			// explain says that these have no effect.
 			rule("cilium.io", []string{"list"}, "ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"),
-			rule("traefik.io", []string{"list"}, "*"),
-			rule("traefik.containo.us", []string{"list"}, "*"),
+			rule("traefik.io", []string{"list"}, traefik...),
+			rule("traefik.containo.us", []string{"list"}, traefik...),
 			// explain reads minato.io/ignore of workloads.
 			rule("apps", []string{"list"}, "daemonsets"),
 			rule("batch", []string{"list"}, "jobs", "cronjobs"),

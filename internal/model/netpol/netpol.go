@@ -76,13 +76,14 @@ type Labels struct {
 	Known    map[string]string
 	Complete bool   // there are no others
 	Account  string // of a pod, for model.AccountLabel; empty if it is not known
-	Product  string // a word that the labels which name the application would have; may be empty
+	Product  string // a word that its unknown labels would have, apart from Kubernetes' usual ones; may be empty
 }
 
-// namesOther reports whether a requirement is about the name of another application than the Product.
+// namesOther reports whether a requirement is about another application than the Product.
 func (l Labels) namesOther(r model.Requirement) bool {
-	return l.Product != "" && len(r.Values) > 0 &&
-		slices.Contains([]string{"app", "name", "app.kubernetes.io/name", "app.kubernetes.io/instance"}, r.Key) &&
+	usual := strings.Contains(r.Key, "kubernetes.io/") && r.Key != "app.kubernetes.io/name" &&
+		r.Key != "app.kubernetes.io/instance" || r.Key == model.AccountLabel || r.Key == model.UnknownLabel
+	return l.Product != "" && len(r.Values) > 0 && !usual &&
 		!slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
 }
 

@@ -27,7 +27,7 @@ func setOf(words string) map[string]bool {
 
 var (
 	addressWords = setOf("addr addrs address addresses url urls uri uris endpoint endpoints server servers broker " +
-		"brokers backend backends upstream upstreams target targets dsn nodes peers seeds connect hostname")
+		"brokers backend backends upstream upstreams target targets dsn nodes peers seeds connect hostname service svc")
 	secretWords = setOf("u user users username usernames login logins auth authorization key keys pass pw pin salt " +
 		"cookie account accounts cred creds hash sig signature bearer")
 	secretParts    = regexp.MustCompile(`passw|passphrase|pwd|secret|token|credential|apikey|userpass`)
@@ -74,7 +74,7 @@ func roleOf(name string) role {
 
 // stem returns the part of a name that its host and its port share, as "db" for DB_HOST, DB_PORT and PGPORT.
 func stem(name string) (shared string, isPort bool) {
-	text := strings.TrimSuffix(strings.Join(wordsOf(name), ""), "number")
+	text := strings.TrimSuffix(strings.TrimSuffix(strings.Join(wordsOf(name), ""), "number"), "value")
 	for _, end := range []string{"port", "host", "hostname", "server", "address", "addr", "url", "endpoint"} {
 		if before, ok := strings.CutSuffix(text, end); ok {
 			return before + strings.Map(digits, name), end == "port"

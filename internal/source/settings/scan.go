@@ -50,6 +50,7 @@ var (
 	scheme   = regexp.MustCompile(`(?i)(?:[a-z][a-z0-9]*[+:])*[a-z][a-z0-9]*://`)
 	hostPort = regexp.MustCompile(`^` + hostPattern + `(?::([\w\x00]*))?(?:$|[/?#;,"'` + "`" + `)\]}<\\|&])`)
 	word     = regexp.MustCompile(`\[[0-9a-fA-F:]+\]:\d+|[^\s"'` + "`" + `()\[\]{}<>,;=|&]+`)
+	option   = regexp.MustCompile(`[,;&]\w+=`) // after a host, as in redis://db,password=a@b
 	program  = regexp.MustCompile(`\.(py|rb|pl|php|lua|go|java|groovy|ts|mjs|cjs)$`)
 	assigns  = regexp.MustCompile(`^["']?\s*[:=]\s*["'\[]*$`)
 )
@@ -88,6 +89,10 @@ func (s *scanner) line(line string) {
 		return
 	}
 	line, _, _ = strings.Cut(line, " # ")
+	if s.Form == File {
+		line, _, _ = strings.Cut(line, " ; ")
+	}
+	line = normalize(line)
 	if s.key = s.heading; s.Form == Variable {
 		s.key = s.Name
 	}
@@ -102,6 +107,27 @@ func (s *scanner) line(line string) {
 		from, assigned = at[1]+s.url(line[at[0]:at[1]-len("://")], line[at[1]:end], at[0]), false
 	}
 	s.words(line, from, assigned)
+}
+
+var (
+	sqlServer = regexp.MustCompile(`(?i)\b(?:server|data source)=(tcp:)?[\w.-]+(,)\d`)
+	owner     = regexp.MustCompile(`\bchown( +-\S+)* +\S+`)
+)
+
+// normalize gives SQL Server's addresses the usual form, and blanks out USER:GROUP. Offsets stay the same.
+func normalize(line string) string {
+	if strings.Contains(line, ",") {
+		for _, m := range sqlServer.FindAllStringSubmatchIndex(line, -1) {
+			line = line[:m[4]] + ":" + line[m[5]:]
+			if m[2] >= 0 {
+				line = line[:m[2]] + "    " + line[m[3]:]
+			}
+		}
+	}
+	if !strings.Contains(line, "chown") {
+		return line
+	}
+	return owner.ReplaceAllStringFunc(line, func(text string) string { return strings.Repeat(" ", len(text)) })
 }
 
 // schemesIn returns the places of the schemes of URLs, without those that may be a part of the password before them.
@@ -142,12 +168,14 @@ func (s *scanner) enter(line string) {
 }
 
 // url reads what follows a scheme, and returns the length of the URL. An @ that is not in the authority may end a
-// password with a slash or a space, so nothing before it counts.
+// password with a slash or a space, so nothing before it counts. Nor does a URL that goes on in the next line.
 func (s *scanner) url(written, rest string, offset int) (length int) {
 	length = indexOrEnd(rest, " \t\n\"'`")
 	authority := rest[:indexOrEnd(rest[:length], "/?#")]
-	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) {
+	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || i >= 0 && option.MatchString(rest[:i]) {
 		return i + indexOrEnd(rest[i:], " \t\n")
+	} else if strings.HasSuffix(strings.TrimRight(rest[:length], "\r"), `\`) && strings.TrimSpace(rest[length:]) == "" {
+		return length
 	}
 	c := model.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
 	c.Scheme, _, _ = strings.Cut(c.Scheme[strings.LastIndexByte(c.Scheme, ':')+1:], "+") // as in postgresql+psycopg
@@ -206,13 +234,15 @@ func (s *scanner) words(line string, from int, assigned bool) {
 			assigned = s.key != ""
 		case !names && s.value(text, start, assigned && (len(all) == i+1 || !s.keyIsOutside() ||
 			strings.Contains(line[end:next], ","))):
+			assigned = assigned && !strings.Contains(line[end:next], ";")
 		case s.role() == secret && (assigned || !names): // a list of credentials has no further keys
 			if assigned = false; s.Form == Command && text[0] == '-' {
 				s.key, assigned = text, true
 			}
 		default:
 			s.follow(text, line[end:], start)
-			s.key, assigned = strings.TrimSuffix(text, ":"), names
+			s.key = strings.TrimSuffix(text, ":")
+			assigned = names || s.Form == File && len(all) == 2 && strings.EqualFold(text, "host") // as in Fluent Bit
 		}
 	}
 }
@@ -225,6 +255,7 @@ func (s *scanner) keyIsOutside() bool {
 // The commands that take a host without a key. Only -P is the port of MySQL's clients.
 var (
 	netcat = regexp.MustCompile(`^(?:\s+-(?:[wiq]\s*\d+|[a-zA-Z]+\d*))*\s+` + hostPattern + `\s+([\d\x00]+)`)
+	lookup = regexp.MustCompile(`^ +` + hostPattern + `(?:$|[\s;])`)
 	client = regexp.MustCompile(`^[^;|&]*?\s(?:-h\s*|--host[= ])["']?` + hostPattern)
 	ports  = regexp.MustCompile(`^[^;|&]*?\s(?:-([pP])\s*|--port[= ])["']?(\d+)\b`)
 )
@@ -239,6 +270,11 @@ func (s *scanner) follow(command, arguments string, offset int) {
 		if m := netcat.FindStringSubmatch(arguments); m != nil {
 			s.key = command
 			s.add(model.Call{Host: m[1], Port: number(m[2])}, offset, false)
+		}
+	case "nslookup":
+		if m := lookup.FindStringSubmatch(arguments); m != nil {
+			s.key = command
+			s.add(model.Call{Host: m[1]}, offset, false)
 		}
 	case "psql", "pg_isready", "pg_dump", "pg_dumpall", "redis-cli", "mysql", "mysqladmin", "mysqldump", "mariadb":
 		if m := client.FindStringSubmatch(arguments); m != nil {

@@ -67,6 +67,9 @@ func TestAddressesInVariables(t *testing.T) {
 		"URL=redis://$(NAME):6380\nNAME=db":                   "", // the kubelet expands only those before
 		"URL=http://api:$(UNSET)":                             "http://api",
 		"JAVA_OPTS=-Xmx1g -Ddb.host=db -Ddb.port=1":           "db:1",
+		"DB=Server=tcp:db,1433;User Id=x;Password=y":          "db:1433",
+		"USER_SERVICE=api:81":                                 "api:81",
+		"URL=redis://db:6379,password=P@ssw0rd":               "",
 		"CACHE=redis:6379":                                    "redis:6379?",
 		"IMAGE=redis:7000":                                    "",
 		"LISTEN_ADDR=web:80\nADDR=0.0.0.0:80\nURL=:80":        "",
@@ -92,6 +95,7 @@ func TestAddressesInCommandsAndConfigMaps(t *testing.T) {
 		`args: [--backend, "api:81", "--listen=web:80"]`:                                  "api:81",
 		`command: [sh, -c, "until nc -z -w 2 db 5432; do sleep 1; done"]`:                 "db:5432",
 		`command: [sh, -c, "pg_isready -h db -p 5433 && curl -u admin:1234 api:81"]`:      "db:5433",
+		`command: [sh, -c, "chown -R db:999 /data; until nslookup db; do sleep 1; done"]`: "db",
 		`command: [mysql, -h, db, -p1234]`:                                                "db",
 		`args: [--password, "admin:1234", --server, "api:81"]`:                            "api:81",
 		`{env: [{name: H, value: db}], command: [sh, -c, "wget http://${H}:81/"]}`:        "http://db:81?",
@@ -123,6 +127,10 @@ func TestAddressesInFiles(t *testing.T) {
 		{"nginx.conf", "upstream app {\n server web:81;\n}\nlocation / {\n proxy_pass http://app;\n}\n", "web:81"},
 		{"a.rules", "match:\n  host: nas\n", "nas?"},
 		{"job.py", "host = env\nport = 25\nget(\"http://api.shop.svc:81/\")\n", "http://api.shop.svc:81?"},
+		{"envoy.yaml", "socket_address:\n  address: api\n  port_value: 81\n", "api:81?"},
+		{"fluent-bit.conf", "[OUTPUT]\n  Host api\n  Port 81\n", "api:81"},
+		{"a.ini", "url = http://api:81 ; was http://api:82\n", "http://api:81"},
+		{"a.properties", "url=amqp://admin:12\\\n  34@db\n", ""},
 		{"index.html", "<a href=\"http://api\">\n", ""},
 		{"htpasswd", "admin:1234\n", ""},
 	} {
@@ -163,6 +171,7 @@ func TestNoPartOfACredentialIsTakenForAnAddress(t *testing.T) {
 		for _, calls := range [][]model.Call{
 			callsOf(variables("DB_URL=postgres://"+both+"@db:5432/shop"), nil),
 			callsOf(variables("DB_DSN="+both+"@tcp(db:3306)/shop"), nil),
+			callsOf(variables("URL=redis://db:6379,password="+strings.NewReplacer(",", "", " ", "").Replace(password)), nil),
 			callsOf(variables("ADMIN_PASSWORD="+both+"\nNOTE=a $(ADMIN_PASSWORD) b"), nil),
 			callsOf(corev1.Container{Args: []string{"--user", both, "http://" + both + "@db"}}, nil),
 			inFile("a.yaml", "db:\n  password: \""+both+"\"\n  url: redis://"+both+"@db\n"),

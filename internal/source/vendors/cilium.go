@@ -16,6 +16,7 @@ import (
 	strictjson "sigs.k8s.io/json"
 
 	"minato/internal/model"
+	"minato/internal/model/netpol"
 )
 
 // The fields of Cilium's policies. A json.RawMessage is a field that is known, and not evaluated.
@@ -97,6 +98,7 @@ type cilium struct {
 	services Services
 	field    string // that is being read
 	problem  model.VendorProblem
+	envoy    bool // it has ingress rules for Cilium's own proxy
 }
 
 func (c *cilium) reject(format string, v ...any) {
@@ -106,15 +108,15 @@ func (c *cilium) reject(format string, v ...any) {
 	}
 }
 
-// ciliumPolicies returns a policy for each spec and direction. Versions of Cilium differ in what they reject, so an
-// object with a problem may have any effect.
-func ciliumPolicies(o Object, services Services) (all []model.NetworkPolicy, problem model.VendorProblem) {
+// read returns a policy for each spec and direction. Versions of Cilium differ in what they reject, so an object with a
+// problem may have any effect.
+func (c *cilium) read() (all []model.NetworkPolicy) {
 	var written struct {
 		Spec  json.RawMessage   `json:"spec"`
 		Specs []json.RawMessage `json:"specs"`
 	}
-	c := cilium{Object: o, services: services, field: "specs"}
-	if json.Unmarshal(o.JSON, &written) != nil {
+	c.field = "specs"
+	if json.Unmarshal(c.JSON, &written) != nil {
 		c.reject("specs must be a list")
 	}
 	for i, text := range append([]json.RawMessage{written.Spec}, written.Specs...) {
@@ -130,15 +132,16 @@ func ciliumPolicies(o Object, services Services) (all []model.NetworkPolicy, pro
 			c.field += "." + wrong.Field
 			c.reject("%s has the wrong type; a port needs quotes, and rules are lists", c.field)
 		} else if err = cmp.Or(append(unknown, err)...); err != nil { // it may be a field of a newer Cilium
-			return unreadable(o), model.VendorProblem{In: o.Ref, Field: c.field,
-				Finding: model.UncheckedPolicy.Findingf("%s, which minato cannot read: %v", o.Ref, err)}
+			c.problem = model.VendorProblem{In: c.Ref, Field: c.field,
+				Finding: model.UncheckedPolicy.Findingf("%s, which minato cannot read: %v", c.Ref, err)}
+			break
 		}
 		all = append(all, c.policies(spec)...)
 	}
 	if c.problem.Text != "" {
-		return unreadable(o), c.problem
+		return unreadable(c.Object)
 	}
-	return all, problem
+	return all
 }
 
 func (c *cilium) policies(spec ciliumSpec) (all []model.NetworkPolicy) {
@@ -148,7 +151,17 @@ func (c *cilium) policies(spec ciliumSpec) (all []model.NetworkPolicy) {
 		}
 		return nil // it is for the host firewall
 	}
+	if len(spec.Ingress)+len(spec.IngressDeny)+len(spec.Egress)+len(spec.EgressDeny) == 0 {
+		c.reject("it has no rule; to deny all ingress, write `ingress: [{}]`")
+	}
 	own, prefix := c.selector(spec.EndpointSelector), c.field
+	namespaces := ptr.Deref(own.Namespaces, nil)
+	if c.Ref.Namespace != "" { // Cilium puts the policy's own namespace in place of another one
+		namespaces = slices.DeleteFunc(namespaces, func(r model.Requirement) bool { return r.Key == netpol.NameLabel && !r.Not })
+	} else if len(spec.Ingress)+len(spec.IngressDeny) > 0 {
+		c.envoy = c.envoy || own.Entity == model.EntityIngress || len(spec.EndpointSelector.MatchLabels)+
+			len(spec.EndpointSelector.MatchExpressions) == 0
+	}
 	for _, d := range []struct {
 		name        string
 		allow, deny []ciliumRule
@@ -158,8 +171,7 @@ func (c *cilium) policies(spec ciliumSpec) (all []model.NetworkPolicy) {
 		}
 		p := policyOf(c.Object, d.name == "egress")
 		isolates, set := spec.EnableDefaultDeny[d.name]
-		p.Field, p.Pods, p.Namespaces, p.Open = prefix+".endpointSelector", own.Pods, ptr.Deref(own.Namespaces, nil),
-			set && !isolates
+		p.Field, p.Pods, p.Namespaces, p.Open = prefix+".endpointSelector", own.Pods, namespaces, set && !isolates
 		var rules []model.PolicyRule
 		for i, r := range d.allow {
 			c.field = fmt.Sprintf("%s.%s[%d]", prefix, d.name, i)
@@ -203,6 +215,9 @@ func (c *cilium) ports(p ciliumPorts, peers []model.PolicyPeer) model.PolicyRule
 	rule.Partly = len(l7.HTTP)+len(l7.Kafka)+len(l7.L7)+len(l7.L7Proto)+len(p.ServerNames)+len(p.Listener) > 0 ||
 		rule.ProxiesDNS && !slices.Contains(l7.DNS, ciliumName{Pattern: "*"})
 	for _, written := range p.Ports {
+		if len(l7.HTTP)+len(l7.Kafka) > 0 && !strings.EqualFold(written.Protocol, "TCP") && !isVariable(written.Protocol) {
+			c.reject("a port with rules for HTTP or Kafka needs `protocol: TCP`")
+		}
 		port := model.PolicyPort{First: 1, Last: math.MaxUint16}
 		switch n, err := strconv.ParseUint(written.Port, 10, 16); {
 		case isVariable(written.Port):

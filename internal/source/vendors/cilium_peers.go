@@ -50,6 +50,9 @@ func (c *cilium) peers(r ciliumRule, egress bool) (all []model.PolicyPeer, named
 	}
 	for _, n := range r.ToFQDNs {
 		name := cmp.Or(n.Name, n.Pattern)
+		if strings.Contains(n.Name, "*") {
+			c.reject("matchName takes no wildcard; use matchPattern for %q", n.Name)
+		}
 		if all = append(all, model.PolicyPeer{Entity: model.EntityWorld,
 			Name: strings.ToLower(strings.TrimSuffix(name, "."))}); isVariable(name) {
 			all[len(all)-1] = model.PolicyPeer{Entity: model.EntitySomeOutside}
@@ -94,7 +97,11 @@ func (c *cilium) block(b ciliumBlock) model.PolicyPeer {
 	}
 	p := model.PolicyPeer{Entity: model.EntityWorld, Block: prefix(b.CIDR)}
 	for _, except := range b.Except {
-		p.Except = append(p.Except, prefix(except))
+		inner := prefix(except)
+		if inner.IsValid() && (!p.Block.Contains(inner.Addr()) || inner.Bits() < p.Block.Bits()) {
+			c.reject("the exception %s is not within %s", except, b.CIDR)
+		}
+		p.Except = append(p.Except, inner)
 	}
 	return p
 }
@@ -140,7 +147,9 @@ func (c *cilium) selector(o *metav1.LabelSelector) (p model.PolicyPeer) {
 	written, _ := kube.Selector(o) // its keys may have a source, which Kubernetes does not know
 	var namespaces model.Selector
 	for _, r := range written {
-		if entity, ok := strings.CutPrefix(r.Key, "reserved:"); ok {
+		if entity, ok := strings.CutPrefix(r.Key, "reserved:"); ok && r.Not {
+			continue // no pod has such a label
+		} else if ok {
 			return append(c.entity(model.Entity(entity)), model.PolicyPeer{Entity: model.EntityNone})[0]
 		}
 		r.Key = strings.TrimPrefix(strings.TrimPrefix(r.Key, "k8s:"), "any:")

@@ -3,8 +3,8 @@ package vendors
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -49,7 +49,7 @@ func List(ctx context.Context, client kube.API, namespaces []string) (in Input) 
 		traefik := source.Query{Labels: model.TraefikSelector}
 		_ = kube.ReaderOf(client).Each(ctx, source.PodKind, traefik, func(o source.Object) {
 			for _, c := range o.(*corev1.Pod).Spec.Containers {
-				in.Traefik += strings.Join(c.Args, " ") + " "
+				in.Traefik += fmt.Sprintf("%q %q ", c.Image, c.Args)
 			}
 		}) // after an error, its settings are just not known
 	}
@@ -77,10 +77,15 @@ func (in *Input) list(ctx context.Context, client kube.API, k source.Kind, names
 // Annotation returns one annotation of an object; empty if there is none.
 func (in Input) Annotation(ref model.ObjectRef, key string) string {
 	for _, o := range in.Objects {
-		var head metav1.PartialObjectMetadata
-		if o.Ref == ref && json.Unmarshal(o.JSON, &head) == nil {
-			return head.Annotations[key]
+		if o.Ref == ref {
+			return o.annotation(key)
 		}
 	}
 	return ""
+}
+
+func (o Object) annotation(key string) string {
+	var head metav1.PartialObjectMetadata
+	_ = json.Unmarshal(o.JSON, &head) // it leaves out only the fields of a wrong type
+	return head.Annotations[key]
 }

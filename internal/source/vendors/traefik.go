@@ -18,10 +18,13 @@ import (
 // The fields of Traefik's objects.
 type (
 	traefikSpec struct {
-		EntryPoints []string        `json:"entryPoints"`
-		TLS         json.RawMessage `json:"tls"`
-		ParentRefs  json.RawMessage `json:"parentRefs"`
-		Routes      []struct {
+		EntryPoints []string `json:"entryPoints"`
+		Class       string   `json:"ingressClassName"`
+		TLS         *struct {
+			Options traefikRef `json:"options"`
+		} `json:"tls"`
+		ParentRefs json.RawMessage `json:"parentRefs"`
+		Routes     []struct {
 			Match       string       `json:"match"`
 			Syntax      string       `json:"syntax"`
 			Priority    int          `json:"priority"`
@@ -40,11 +43,13 @@ type (
 		} `json:"chain"`
 	}
 	traefikRef struct {
-		Name      string             `json:"name"`
-		Namespace string             `json:"namespace"`
-		Kind      string             `json:"kind"`
-		Port      intstr.IntOrString `json:"port"`
-		Weight    *int               `json:"weight"`
+		Name        string             `json:"name"`
+		Namespace   string             `json:"namespace"`
+		Kind        string             `json:"kind"`
+		Port        intstr.IntOrString `json:"port"`
+		Weight      *int               `json:"weight"`
+		Transport   string             `json:"serversTransport"`
+		HealthCheck json.RawMessage    `json:"healthCheck"`
 	}
 )
 
@@ -52,16 +57,11 @@ type (
 type traefik struct {
 	objects map[model.ObjectRef]Object
 	unread  bool // some of these may not be listed
-	// The options of its provider that are known to be on.
-	crossNamespace, externalNames bool
+	traefikSettings
 }
 
 func newTraefik(in Input) *traefik {
-	on := func(option string) bool {
-		return regexp.MustCompile(`(?i)` + option + `\W*(true|--)`).MatchString(in.Traefik + " --")
-	}
-	t := &traefik{map[model.ObjectRef]Object{}, len(in.UnreadRoutes) > 0, on("allowCrossNamespace"),
-		on("allowExternalNameServices")}
+	t := &traefik{map[model.ObjectRef]Object{}, len(in.UnreadRoutes) > 0, readSettings(in.Traefik)}
 	for _, o := range in.Objects {
 		t.objects[o.Ref] = o
 	}
@@ -90,11 +90,15 @@ func (t *traefik) routes(o Object) (all []*model.TraefikRoute) {
 		r := traefikRoute{traefik: t, variables: o.Variables,
 			TraefikRoute: &model.TraefikRoute{Ref: o.Ref, Index: i, Rule: written.Match,
 				Priority: cmp.Or(written.Priority, len(written.Match)), EntryPoints: spec.EntryPoints,
-				TLS: len(spec.TLS) > 0 && string(spec.TLS) != "null"}}
+				TLS: spec.TLS != nil}}
 		if err != nil {
 			r.gapf("minato cannot read all of %s: %v", o.Ref, err)
 		} else if spec.ParentRefs != nil {
 			r.gapf("the parents of %s decide which requests it gets", o.Ref)
+		}
+		r.checkLoaded(o.Group, cmp.Or(spec.Class, o.annotation("kubernetes.io/ingress.class")))
+		if r.TLS {
+			r.needs(o.Ref, "TLSOption", spec.TLS.Options)
 		}
 		r.readRule(written.Syntax == "v2" || o.Group == oldTraefikGroup)
 		r.services(o.Ref, r.Field()+".services", written.Services, 1)
@@ -141,6 +145,10 @@ func (r *traefikRoute) find(in model.ObjectRef, field, kind string, ref traefikR
 
 // services adds backends that get a share of the requests.
 func (r *traefikRoute) services(in model.ObjectRef, list string, refs []traefikRef, share float64) {
+	if len(refs) == 1 && in == r.Ref { // its weight has no effect
+		refs = []traefikRef{refs[0]}
+		refs[0].Weight = nil
+	}
 	total := 0
 	for _, ref := range refs {
 		total += ptr.Deref(ref.Weight, 1)
@@ -160,6 +168,12 @@ func (r *traefikRoute) service(in model.ObjectRef, field string, ref traefikRef,
 		r.problem(in, field, model.BackendInvalid.Findingf("%s is no Kubernetes Service", ref.Name).
 			Fixf("add `kind: TraefikService`"))
 	case ref.Kind != "TraefikService":
+		if r.Ref.Kind == model.KindIngressRoute {
+			r.needs(in, "ServersTransport", traefikRef{Name: ref.Transport})
+		}
+		if ref.HealthCheck != nil {
+			r.gapf("%s has a healthCheck, which Traefik allows only for an ExternalName, and which may fail", in)
+		}
 		r.Backends = append(r.Backends, model.TraefikBackend{In: in, Field: field, Share: share, External: r.externalNames,
 			Service: r.target(in, "Service", ref).ObjectName, Port: uint16(ref.Port.IntVal), PortName: ref.Port.StrVal})
 	default:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"go/ast"
 	"go/parser"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,14 +16,24 @@ import (
 // maxRule bounds the depth of a rule.
 const maxRule = 1 << 16
 
+var (
+	// secretValues matches the matchers whose values may be tokens.
+	secretValues = regexp.MustCompile(`(?i)(\b(?:header|query)\w*\s*\()(?:` + "`[^`]*`" + `|"(?:\\.|[^"])*"|[^)])*\)?`)
+	// matchers are those of Traefik 2 and 3.
+	matchers = regexp.MustCompile(`^((host|hostsni|path|headers?|query)(regexp)?|pathprefix|hostheader|method|clientip|alpn)$`)
+)
+
 // readRule parses the rule with Go's parser, as Traefik does. v2 says that a matcher may take several values.
 func (r *traefikRoute) readRule(v2 bool) {
+	defer func() { r.Rule = secretValues.ReplaceAllString(r.Rule, "${1}...)") }()
 	if r.Rule == "" || len(r.Rule) > maxRule { // one for UDP has none
 		return
 	}
 	e, err := parser.ParseExpr(r.Rule)
 	if err == nil {
 		r.Match, err = r.matcher(e, v2)
+	} else { // the parser's error may quote a value
+		err = errors.New("a quote or a parenthesis is wrong, or an operator is missing")
 	}
 	if err != nil {
 		r.Match = model.Matcher{Name: "||"}
@@ -57,6 +68,9 @@ func (r *traefikRoute) matcher(e ast.Expr, v2 bool) (m model.Matcher, err error)
 func (r *traefikRoute) function(call *ast.CallExpr, v2 bool) (m model.Matcher, err error) {
 	name := strings.TrimSpace(r.Rule[call.Fun.Pos()-1 : call.Fun.End()-1])
 	m.Name = strings.ToLower(name)
+	if !matchers.MatchString(m.Name) {
+		return m, fmt.Errorf("there is no matcher %.20s", name)
+	}
 	for _, e := range call.Args {
 		value, err := strconv.Unquote(r.Rule[e.Pos()-1 : e.End()-1])
 		switch {

@@ -17,7 +17,7 @@ func Kinds(group string) []string {
 		return []string{"CiliumClusterwideNetworkPolicy", "CiliumNetworkPolicy"}
 	case traefikGroup, oldTraefikGroup:
 		return []string{model.KindIngressRoute, model.KindIngressRouteTCP, model.KindIngressRouteUDP, "Middleware",
-			"MiddlewareTCP", "TraefikService"}
+			"MiddlewareTCP", "TraefikService", "ServersTransport", "TLSOption"}
 	case adminGroup:
 		return []string{"AdminNetworkPolicy", "BaselineAdminNetworkPolicy", "ClusterNetworkPolicy"}
 	case "crd.projectcalico.org", "projectcalico.org":
@@ -92,9 +92,13 @@ func Convert(in Input, services Services) model.Vendors {
 		var policies []model.NetworkPolicy
 		switch {
 		case o.Group == ciliumGroup:
-			var problem model.VendorProblem
-			if policies, problem = ciliumPolicies(o, services); problem.Text != "" {
-				v.Problems = append(v.Problems, problem)
+			c := cilium{Object: o, services: services}
+			policies = c.read()
+			if c.problem.Text != "" {
+				v.Problems = append(v.Problems, c.problem)
+			}
+			if c.envoy {
+				v.GuardsEnvoy = o.Ref
 			}
 			v.Cilium = true
 		case IsPolicyGroup(o.Group):

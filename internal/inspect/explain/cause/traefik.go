@@ -57,8 +57,8 @@ func (t Traefik) Candidates(u *url.URL) (all []Candidate) {
 	for _, r := range slices.Backward(t.Vendors.Routes) {
 		c := Candidate{r, q.matches(r.Match), "minato evaluates only Host, Path and PathPrefix"}
 		if r.Ref.Kind != model.KindIngressRoute {
-			c.Matches = min(netpol.Unknown, netpol.Is(explain.UsesTLS(u) && NamesHost(r.Match, q.host)))
-			c.Why = "it may take the TLS connection before HTTP"
+			c.Matches = min(netpol.Unknown, netpol.Is(t.takesConnection(r, u, q.host)))
+			c.Why = "it may take the connection before HTTP"
 		}
 		if entry := atEntryPoint(r, u); entry < c.Matches {
 			c.Matches, c.Why = entry, "the ports of its entry points are not known"
@@ -71,6 +71,15 @@ func (t Traefik) Candidates(u *url.URL) (all []Candidate) {
 		return cmp.Or(cmp.Compare(b.Ref.Kind, a.Ref.Kind), cmp.Compare(b.Priority, a.Priority))
 	})
 	return all
+}
+
+// takesConnection reports whether a route for TCP may come before those for HTTP. One for all hosts usually has an entry
+// point of its own, and with TLS, it comes after the routes that name the host.
+func (t Traefik) takesConnection(r *model.TraefikRoute, u *url.URL, host string) bool {
+	if slices.Contains(hostsOf(r.Match), "*") && atEntryPoint(r, u) == netpol.Yes {
+		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesFor(host)) == 0)
+	}
+	return explain.UsesTLS(u) && NamesHost(r.Match, host)
 }
 
 // atEntryPoint knows the entry points of Traefik's chart, which has TLS for all routes of websecure.
@@ -131,7 +140,7 @@ func (q traefikRequest) matches(m model.Matcher) netpol.Answer {
 // has templates in braces.
 func (q traefikRequest) has(function, value string) netpol.Answer {
 	switch {
-	case template.MatchString(value):
+	case template.MatchString(value), value == "*":
 	case function == "host":
 		return netpol.Is(isHost(value, q.host))
 	case function == "path":

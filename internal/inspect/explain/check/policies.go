@@ -59,8 +59,8 @@ func (c *checker) mayHaveProxy(by model.ObjectRef, namespace string) bool {
 		return true
 	}
 	if _, known := c.fronts[namespace]; !known {
-		traefik, _ := c.Pods.Selected(namespace, model.TraefikSelector)
-		c.fronts[namespace] = len(traefik) > 0 || strings.Contains(namespace, "traefik") ||
+		traefik := func(p model.Pod) bool { return strings.Contains(p.Name, "traefik") || p.Matches(model.TraefikSelector) }
+		c.fronts[namespace] = slices.ContainsFunc(c.Pods.In(namespace), traefik) || strings.Contains(namespace, "traefik") ||
 			slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesIn(namespace)), c.Ingresses().IsFront)
 	}
 	return c.fronts[namespace]

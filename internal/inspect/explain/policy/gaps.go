@@ -44,6 +44,25 @@ func (p *policyCheck) doubtAllowed(step string, j judgement, protocol model.Prot
 	}
 }
 
+// doubtWayToProxy names a policy that may stop a client before a proxy whose address is not known.
+func (p *policyCheck) doubtWayToProxy(client party) {
+	var names []string
+	if client.Pod != nil {
+		// Port 1 stands for all, because the client needs DNS too, and the proxy's pods have ports of their own.
+		c := netpol.Connection{From: client.End, To: netpol.End{Pod: &netpol.Pod{}}, Port: 1, Protocol: p.protocol}
+		if d := netpol.Decide(p.policiesOf(client.Pod), netpol.Egress, c); d.Allowed != netpol.Yes {
+			names = append(names, named(d.Policies))
+		}
+	}
+	if guard := p.Vendors.GuardsEnvoy; guard.Name != "" && p.ofCilium(p.r) {
+		names = append(names, guard.String())
+	}
+	if len(names) > 0 {
+		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block the connection from %s to %s", names[0],
+			client.name, p.r.Proxy()).Fixf("%s", p.settle()))
+	}
+}
+
 // doubtDenial says so if a policy that is not evaluated may allow each direction that is denied.
 func (p *policyCheck) doubtDenial(d *denial) {
 	for _, j := range d.judgements {

@@ -127,6 +127,9 @@ func (p *policyCheck) connection(client party) {
 	if len(backends) == 0 && p.Engine != nil && p.r.Addr.IsValid() { // the node itself answers
 		backends = []explain.Choice{{Addr: p.r.Addr, Verdict: explain.Delivered, SourceWhy: explain.Unchanged}}
 	}
+	if len(backends) == 0 && p.r.HTTP != nil {
+		p.doubtWayToProxy(client)
+	}
 	p.backends(backends, explain.Dropped, "", func(b explain.Choice) []*denial {
 		if b.PassesOn && p.Enforced {
 			p.r.Uncheckedf("NetworkPolicies behind an endpoint that is the address of another Service")

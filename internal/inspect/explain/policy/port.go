@@ -152,7 +152,7 @@ func (p Port) ClosedToPresent() Outage {
 		fmt.Sprintf("no existing pod may connect to port %d of its pods: %s allows "+
 			"ingress only %s", v.port, named(policies),
 			explain.FirstOf(netpol.Rules(policies[0], netpol.Ingress), ", or ")),
-		"compare that podSelector with the labels of the clients; those in another namespace need a namespaceSelector")
+		"compare that podSelector with the labels of the clients; those in another namespace need "+p.forNamespaces())
 }
 
 func nearlySelects(s model.Selector, labels map[string]string) bool {
@@ -178,7 +178,7 @@ func (p Port) ClosedToProxy(beside func() bool) Outage {
 		return Outage{}
 	}
 	return outage(model.PolicyBlocks, false, "no controller in another namespace may connect to "+p.place()+because,
-		"add an ingress rule with a namespaceSelector for the controller's namespace")
+		"add an ingress rule with "+p.forNamespaces()+" for the controller's namespace")
 }
 
 // ClosedToAPI reports a webhook that the API server may not reach.

@@ -37,6 +37,14 @@ func (f *Facts) withVendors(own []model.NetworkPolicy, namespace string) []model
 // cilium reports whether Cilium is known to enforce the policies. It keeps the identity of a client through SNAT.
 func (f *Facts) cilium() bool { return f.world.Vendors.Cilium && !f.world.Instance }
 
+// forNamespaces names the means by which a rule selects pods in other namespaces.
+func (f *Facts) forNamespaces() string {
+	if f.cilium() {
+		return "a namespaceSelector (in Cilium's policies, the label io.kubernetes.pod.namespace)"
+	}
+	return "a namespaceSelector"
+}
+
 // ofCilium reports whether Cilium's own proxy passes a request on.
 func (f *Facts) ofCilium(r *explain.Result) bool {
 	class := ""

@@ -44,7 +44,8 @@ func (r *rendered) locate(field string) document.Position {
 	head := document.Lenient[document.Head](r.value)
 	own := r.original(head)
 	if key, ok := strings.CutPrefix(field, "data["); ok && own.Head().Kind != head.Kind {
-		return cmp.Or(r.generated(head.Metadata.Name, strings.TrimSuffix(key, "]")), own.Locate(field))
+		return cmp.Or(r.generated(head.Metadata.Name, strings.TrimSuffix(key, "]"),
+			document.Lenient[string](own.With(r.value).At(field))), own.Locate(field))
 	}
 	path := strings.FieldsFunc(document.Dotted(field), func(c rune) bool { return c == '.' })
 	now := valueAt(own.With(r.value), field)
@@ -66,25 +67,21 @@ func (r *rendered) locate(field string) document.Position {
 	return own.Locate(field)
 }
 
-// generated returns the source of a key of a generated ConfigMap: a whole file, or the line that assigns the key.
-func (r *rendered) generated(name, key string) document.Position {
+// generated returns the source of a key of a generated ConfigMap: the line that assigns the value, or a whole file.
+func (r *rendered) generated(name, key, value string) document.Position {
+	for _, kustomization := range slices.DeleteFunc(append([]string{r.file}, r.Files...),
+		func(file string) bool { return !IsFile(file) }) {
+		for _, g := range document.Lenient[Kustomization](r.firstOf(kustomization).At("")).ConfigMapGenerator {
+			for _, file := range append(g.EnvSources, filepath.Base(kustomization)) {
+				at, found := r.firstOf(resolve(filepath.Dir(kustomization), file)).Search(key+"=", value)
+				if found && strings.Contains(name, g.Name) {
+					return at
+				}
+			}
+		}
+	}
 	if file := GeneratorFile(r.file, name, key); file != "" {
 		return document.Position{File: r.Name(file)}
-	}
-	files := []string{r.file}
-	for _, g := range document.Lenient[Kustomization](r.firstOf(r.file).At("")).ConfigMapGenerator {
-		for _, file := range g.EnvSources {
-			if strings.Contains(name, g.Name) {
-				files = append(files, resolve(filepath.Dir(r.file), file))
-			}
-		}
-	}
-	for _, file := range slices.Backward(files) {
-		for _, d := range r.documentsOf(file) {
-			if at, found := d.Search(key + "="); found {
-				return at
-			}
-		}
 	}
 	return document.Position{}
 }
