@@ -21,6 +21,7 @@ import (
 // no such reason.
 type Elsewhere struct {
 	unseen       map[model.ObjectRef]string // the answers of Unseen
+	partial      map[key][]*object          // by keys without a name or without a namespace
 	own          *Set
 	root         *repository.Root
 	sets         []*Set   // of all roots

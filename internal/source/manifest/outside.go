@@ -178,10 +178,9 @@ func (e *Elsewhere) object(missing key, made model.Finding) model.Finding {
 		return why
 	}
 	others, alike, misplaced := false, false, ""
-	for _, o := range e.own.objects {
-		alike = alike || o.kind == missing.kind && (o.doc != nil || o.borrowed) && o.namespace == missing.namespace &&
-			similar(o.name, missing.name)
-		if o.kind != missing.kind || o.doc == nil {
+	for _, o := range e.near(missing) {
+		alike = alike || (o.doc != nil || o.borrowed) && o.namespace == missing.namespace && similar(o.name, missing.name)
+		if o.doc == nil {
 			continue
 		}
 		if o.name == missing.name && (misplaced == "" || o.namespace < misplaced) {
@@ -202,6 +201,19 @@ func (e *Elsewhere) object(missing key, made model.Finding) model.Finding {
 		return mayExist("the files have no %ss in namespace %s", missing.kind, missing.namespace)
 	}
 	return made
+}
+
+// near returns the objects of a kind that have the same namespace or the same name.
+func (e *Elsewhere) near(k key) []*object {
+	if e.partial == nil {
+		e.partial = map[key][]*object{}
+		for _, o := range e.own.objects {
+			for _, part := range []key{{kind: o.kind, namespace: o.namespace}, {kind: o.kind, name: o.name}} {
+				e.partial[part] = append(e.partial[part], o)
+			}
+		}
+	}
+	return slices.Concat(e.partial[key{kind: k.kind, namespace: k.namespace}], e.partial[key{kind: k.kind, name: k.name}])
 }
 
 // operator names a custom resource whose Services may have a name. Operators build those from the resource's name, its

@@ -157,7 +157,8 @@ func (c *cilium) policies(spec ciliumSpec) (all []model.NetworkPolicy) {
 	own, prefix := c.selector(spec.EndpointSelector), c.field
 	namespaces := ptr.Deref(own.Namespaces, nil)
 	if c.Ref.Namespace != "" { // Cilium puts the policy's own namespace in place of another one
-		namespaces = slices.DeleteFunc(namespaces, func(r model.Requirement) bool { return r.Key == netpol.NameLabel && !r.Not })
+		namespaces = slices.DeleteFunc(namespaces,
+			func(r model.Requirement) bool { return r.Key == netpol.NameLabel && !r.Not })
 	} else if len(spec.Ingress)+len(spec.IngressDeny) > 0 {
 		c.envoy = c.envoy || own.Entity == model.EntityIngress || len(spec.EndpointSelector.MatchLabels)+
 			len(spec.EndpointSelector.MatchExpressions) == 0

@@ -73,8 +73,8 @@ func (t Traefik) Candidates(u *url.URL) (all []Candidate) {
 	return all
 }
 
-// takesConnection reports whether a route for TCP may come before those for HTTP. One for all hosts usually has an entry
-// point of its own, and with TLS, it comes after the routes that name the host.
+// takesConnection reports whether a route for TCP may come before those for HTTP. One for all hosts usually has an
+// entry point of its own, and with TLS, it comes after the routes that name the host.
 func (t Traefik) takesConnection(r *model.TraefikRoute, u *url.URL, host string) bool {
 	if slices.Contains(hostsOf(r.Match), "*") && atEntryPoint(r, u) == netpol.Yes {
 		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesFor(host)) == 0)
