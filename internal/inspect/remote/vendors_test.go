@@ -98,8 +98,11 @@ func TestARouteOfTraefikIsCertainOnlyIfTraefikLoadsIt(t *testing.T) {
 			t.Errorf("%s:\n%s", c.name, got)
 		}
 	}
-	if got := askFiles(t, backend+route("", " || Hosts(`b.test`)", "", ""), explain.Query{}); !says(got, "no matcher Hosts") {
-		t.Errorf("a misspelled matcher:\n%s", got)
+	for match, want := range map[string]string{" || Hosts(`b.test`)": "no matcher Hosts",
+		" && Query(`a`, `hush`) (Path(`/`))": "an operator is missing", " && Query(`a` `hush`)": "is wrong"} {
+		if got := askFiles(t, backend+route("", match, "", ""), explain.Query{}); !says(got, want, "!hush") {
+			t.Errorf("%s:\n%s", match, got)
+		}
 	}
 	beside := networkPolicy("shop", "p", "podSelector: {matchLabels: {app: api}}, "+
 		"ingress: [{from: [{podSelector: {matchLabels: {app: traefik}}}]}]")

@@ -31,11 +31,12 @@ type scanner struct {
 	// program says that the value is source code, in which a plain word is a variable.
 	program bool
 
-	start   int    // the offset of the line
-	key     string // the last word that may name the next ones
-	heading string // of the list that the line is an item of
-	blocks  []block
-	defined map[string]bool // the upstreams of nginx, which only look like hosts
+	start     int    // the offset of the line
+	continued bool   // the word after the line has an @, so the line may end within a password
+	key       string // the last word that may name the next ones
+	heading   string // of the list that the line is an item of
+	blocks    []block
+	defined   map[string]bool // the upstreams of nginx, which only look like hosts
 }
 
 // block is a run of lines with the same indentation.
@@ -47,12 +48,15 @@ type block struct {
 const hostPattern = `(\[[0-9a-fA-F:]+\]|[a-zA-Z0-9\x00][\w\x00.-]*)`
 
 var (
-	scheme   = regexp.MustCompile(`(?i)(?:[a-z][a-z0-9]*[+:])*[a-z][a-z0-9]*://`)
-	hostPort = regexp.MustCompile(`^` + hostPattern + `(?::([\w\x00]*))?(?:$|[/?#;,"'` + "`" + `)\]}<\\|&])`)
-	word     = regexp.MustCompile(`\[[0-9a-fA-F:]+\]:\d+|[^\s"'` + "`" + `()\[\]{}<>,;=|&]+`)
-	option   = regexp.MustCompile(`[,;&]\w+=`) // after a host, as in redis://db,password=a@b
-	program  = regexp.MustCompile(`\.(py|rb|pl|php|lua|go|java|groovy|ts|mjs|cjs)$`)
-	assigns  = regexp.MustCompile(`^["']?\s*[:=]\s*["'\[]*$`)
+	scheme    = regexp.MustCompile(`(?i)(?:[a-z][a-z0-9]*[+:])*[a-z][a-z0-9]*://`)
+	hostPort  = regexp.MustCompile(`^` + hostPattern + `(?::([\w\x00]*))?(?:$|[/?#;,"'` + "`" + `)\]}<\\|&])`)
+	word      = regexp.MustCompile(`\[[0-9a-fA-F:]+\]:\d+|[^\s"'` + "`" + `()\[\]{}<>,;=|&]+`)
+	option    = regexp.MustCompile(`[,;&]\w+=`) // after a host, as in redis://db,password=a@b
+	comment   = regexp.MustCompile(` [#;] `)
+	firstWord = regexp.MustCompile(`^\s*[^\s:=]*`)
+	password  = regexp.MustCompile(`(?i)(?:` + secretParts.String() + `)\w*\s*=`)
+	program   = regexp.MustCompile(`\.(py|rb|pl|php|lua|go|java|groovy|ts|mjs|cjs)$`)
+	assigns   = regexp.MustCompile(`^["']?\s*[:=]\s*["'\[]*$`)
 )
 
 // scan returns the calls of a value. variables has the port settings among the pod's variables.
@@ -88,9 +92,9 @@ func (s *scanner) line(line string) {
 	if strings.HasPrefix(text, "#") || strings.HasPrefix(text, "//") || strings.HasPrefix(text, ";") {
 		return
 	}
-	line, _, _ = strings.Cut(line, " # ")
-	if s.Form == File {
-		line, _, _ = strings.Cut(line, " ; ")
+	s.continued = strings.Contains(firstWord.FindString(s.Text[s.start+len(line):]), "@")
+	if at := comment.FindStringIndex(line); at != nil && (s.Form == File || line[at[0]+1] == '#') {
+		line, s.continued = line[:at[0]], strings.Contains(line[at[1]:], "@")
 	}
 	line = normalize(line)
 	if s.key = s.heading; s.Form == Variable {
@@ -107,27 +111,6 @@ func (s *scanner) line(line string) {
 		from, assigned = at[1]+s.url(line[at[0]:at[1]-len("://")], line[at[1]:end], at[0]), false
 	}
 	s.words(line, from, assigned)
-}
-
-var (
-	sqlServer = regexp.MustCompile(`(?i)\b(?:server|data source)=(tcp:)?[\w.-]+(,)\d`)
-	owner     = regexp.MustCompile(`\bchown( +-\S+)* +\S+`)
-)
-
-// normalize gives SQL Server's addresses the usual form, and blanks out USER:GROUP. Offsets stay the same.
-func normalize(line string) string {
-	if strings.Contains(line, ",") {
-		for _, m := range sqlServer.FindAllStringSubmatchIndex(line, -1) {
-			line = line[:m[4]] + ":" + line[m[5]:]
-			if m[2] >= 0 {
-				line = line[:m[2]] + "    " + line[m[3]:]
-			}
-		}
-	}
-	if !strings.Contains(line, "chown") {
-		return line
-	}
-	return owner.ReplaceAllStringFunc(line, func(text string) string { return strings.Repeat(" ", len(text)) })
 }
 
 // schemesIn returns the places of the schemes of URLs, without those that may be a part of the password before them.
@@ -174,7 +157,7 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 	authority := rest[:indexOrEnd(rest[:length], "/?#")]
 	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || i >= 0 && option.MatchString(rest[:i]) {
 		return i + indexOrEnd(rest[i:], " \t\n")
-	} else if strings.HasSuffix(strings.TrimRight(rest[:length], "\r"), `\`) && strings.TrimSpace(rest[length:]) == "" {
+	} else if i < 0 && s.continued && strings.TrimSpace(rest[length:]) == "" {
 		return length
 	}
 	c := model.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
@@ -211,6 +194,9 @@ func (s *scanner) role() role {
 
 // words reads a line from an offset on. assigned says that its first word is the value of the current key.
 func (s *scanner) words(line string, from int, assigned bool) {
+	if at := password.FindStringIndex(line[from:]); at != nil && strings.Contains(line[from+at[1]:], "@") {
+		line = line[:from+at[1]] // the @ may be a part of the password
+	}
 	if i := strings.LastIndexByte(line[from:], '@'); i >= 0 { // as in user:password@tcp(db:3306)
 		if before := strings.Fields(line[from : from+i]); len(before) > 0 && s.key == s.heading {
 			s.key = word.FindString(before[0])
@@ -250,42 +236,6 @@ func (s *scanner) words(line string, from int, assigned bool) {
 // keyIsOutside reports whether the current key is not in the line, which may then be a sentence or a directive.
 func (s *scanner) keyIsOutside() bool {
 	return s.Form == Variable && s.key == s.Name || s.Form == File && s.key == s.heading
-}
-
-// The commands that take a host without a key. Only -P is the port of MySQL's clients.
-var (
-	netcat = regexp.MustCompile(`^(?:\s+-(?:[wiq]\s*\d+|[a-zA-Z]+\d*))*\s+` + hostPattern + `\s+([\d\x00]+)`)
-	lookup = regexp.MustCompile(`^ +` + hostPattern + `(?:$|[\s;])`)
-	client = regexp.MustCompile(`^[^;|&]*?\s(?:-h\s*|--host[= ])["']?` + hostPattern)
-	ports  = regexp.MustCompile(`^[^;|&]*?\s(?:-([pP])\s*|--port[= ])["']?(\d+)\b`)
-)
-
-// follow reads the arguments of a known command.
-func (s *scanner) follow(command, arguments string, offset int) {
-	arguments = arguments[:min(len(arguments), 200)]
-	switch command {
-	case "upstream":
-		s.defined[word.FindString(arguments)] = true
-	case "nc", "ncat", "netcat":
-		if m := netcat.FindStringSubmatch(arguments); m != nil {
-			s.key = command
-			s.add(model.Call{Host: m[1], Port: number(m[2])}, offset, false)
-		}
-	case "nslookup":
-		if m := lookup.FindStringSubmatch(arguments); m != nil {
-			s.key = command
-			s.add(model.Call{Host: m[1]}, offset, false)
-		}
-	case "psql", "pg_isready", "pg_dump", "pg_dumpall", "redis-cli", "mysql", "mysqladmin", "mysqldump", "mariadb":
-		if m := client.FindStringSubmatch(arguments); m != nil {
-			c := model.Call{Host: m[1]}
-			if p := ports.FindStringSubmatch(arguments); p != nil && (command[0] != 'm' || p[1] != "p") {
-				c.Port = number(p[2])
-			}
-			s.key = command
-			s.add(c, offset, false)
-		}
-	}
 }
 
 // value reads a word that is no key, and reports whether it is a host or a port. assigned says that it is the whole

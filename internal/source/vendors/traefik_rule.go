@@ -66,10 +66,14 @@ func (r *traefikRoute) matcher(e ast.Expr, v2 bool) (m model.Matcher, err error)
 }
 
 func (r *traefikRoute) function(call *ast.CallExpr, v2 bool) (m model.Matcher, err error) {
-	name := strings.TrimSpace(r.Rule[call.Fun.Pos()-1 : call.Fun.End()-1])
+	function, ok := call.Fun.(*ast.Ident)
+	if !ok {
+		return m, errors.New("an operator is missing before a parenthesis")
+	}
+	name := function.Name
 	m.Name = strings.ToLower(name)
 	if !matchers.MatchString(m.Name) {
-		return m, fmt.Errorf("there is no matcher %.20s", name)
+		return m, fmt.Errorf("there is no matcher %s", name)
 	}
 	for _, e := range call.Args {
 		value, err := strconv.Unquote(r.Rule[e.Pos()-1 : e.End()-1])
