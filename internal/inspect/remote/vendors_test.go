@@ -73,6 +73,7 @@ func TestARouteOfTraefikIsCertainOnlyIfTraefikLoadsIt(t *testing.T) {
 		{"the class of Traefik", classed + traefik(crd+".ingressclass=inner"), []string{delivered}},
 		{"no class, but Traefik has one", plain + traefik(crd+".ingressclass=inner"), []string{unknown}},
 		{"its namespace", plain + traefik("'"+crd+".namespaces=a,shop'"), []string{delivered}},
+		{"its namespace in a list", plain + values(`kubernetesCRD:\n namespaces:\n - a\n - shop\n`), []string{delivered}},
 		{"other namespaces", plain + traefik(crd+".namespaces=a"), []string{unknown}},
 		{"across namespaces", across + values(`providers:\n kubernetesCRD:\n  allowCrossNamespace: true\n`),
 			[]string{delivered}},

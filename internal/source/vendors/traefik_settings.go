@@ -19,7 +19,9 @@ type traefikSettings struct {
 }
 
 var (
-	yamlComment = regexp.MustCompile(`#.*?(\\n|$)`) // within a string of JSON
+	// These two match YAML within a string of JSON.
+	yamlComment = regexp.MustCompile(`#.*?(\\n|$)`)
+	yamlItem    = regexp.MustCompile(`\\n *- `)
 	// option matches a provider, or an option with its value.
 	option = regexp.MustCompile(`kubernetes(?:crd|ingress|gateway)|` +
 		`(allowcrossnamespace|allowexternalnameservices|ingressclass|namespaces|labelselector)\b[\\":= ]*(\[[^\]]*|[\w.,/-]*)`)
@@ -27,7 +29,8 @@ var (
 )
 
 func readSettings(text string) (s traefikSettings) {
-	text = strings.ToLower(yamlComment.ReplaceAllString(text, `\n`))
+	text = yamlItem.ReplaceAllString(yamlComment.ReplaceAllString(text, `\n`), ",")
+	text = strings.ToLower(strings.ReplaceAll(text, `\n`, ";"))
 	ours := false
 	for _, m := range option.FindAllStringSubmatch(text, -1) {
 		values := strings.FieldsFunc(m[2], func(c rune) bool { return strings.ContainsRune(`[]", \`, c) })
