@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -48,5 +49,30 @@ func TestTheClientIsSmall(t *testing.T) {
 	}
 	if built.Size() > most {
 		t.Errorf("kubectl-minato has %d bytes, at most %d are allowed: import less", built.Size(), most)
+	}
+}
+
+func TestTheClientHasEachAPIGroupThatItUses(t *testing.T) {
+	accessor := regexp.MustCompile(`[. ]([A-Z][A-Za-z]+V\d[a-z0-9]*)\(\)`)
+	files := goCommand(t, nil, "list", "-deps", "-f",
+		"{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}\n{{end}}{{end}}", clientProgram)
+	used, offered := map[string]string{}, map[string]bool{}
+	for file := range strings.FieldsSeq(files) {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range accessor.FindAllStringSubmatch(string(text), -1) {
+			used[m[1]] = file
+			offered[m[1]] = offered[m[1]] || strings.HasSuffix(file, "/kube/groups.go")
+		}
+	}
+	for group, file := range used {
+		if !offered[group] {
+			t.Errorf("%s uses %s; add it to commandGroups in package kube", file, group)
+		}
+	}
+	if len(used) == 0 {
+		t.Error("no API group was found, so this test checks nothing")
 	}
 }

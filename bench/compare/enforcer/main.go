@@ -24,7 +24,11 @@ import (
 
 func main() {
 	ctx := context.Background()
-	client, err := kube.UserClient(os.Args[1], "")
+	cfg, err := kube.UserConfig(os.Args[1], "")
+	if err != nil {
+		log.Fatal(err)
+	}
+	client, err := kube.Client(cfg)
 	if err != nil {
 		log.Fatal(err)
 	}

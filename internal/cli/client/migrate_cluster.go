@@ -129,7 +129,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		return err
 	}
 	api.QPS, api.Burst, api.Timeout = 100, 200, 30*time.Second // ten nodes are moved at a time
-	if m.Client, err = kube.Client(api); err != nil {
+	if m.Client, err = kube.CommandClient(api); err != nil {
 		return err
 	}
 	if m.Progress = progress; !m.skipVerify {

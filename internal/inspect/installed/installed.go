@@ -60,7 +60,7 @@ func Open(kubeconfig, context, namespace string) (*Cluster, error) {
 func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.QPS = -1 // the number of requests at a time is limited instead
-	api, err := kube.Client(cfg)
+	api, err := kube.CommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}

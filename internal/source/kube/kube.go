@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"sync"
 	"time"
 
@@ -30,6 +31,18 @@ import (
 
 // Client returns a client that speaks protobuf, which takes a fraction of the CPU time and memory of JSON.
 func Client(cfg *rest.Config) (kubernetes.Interface, error) {
+	return newClient(cfg, func(cfg *rest.Config, connection *http.Client) (kubernetes.Interface, error) {
+		return kubernetes.NewForConfigAndClient(cfg, connection)
+	})
+}
+
+// CommandClient is Client for the commands of kubectl-minato. It has only their API groups.
+func CommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
+	return newClient(cfg, newCommandGroups)
+}
+
+func newClient(cfg *rest.Config,
+	typed func(*rest.Config, *http.Client) (kubernetes.Interface, error)) (kubernetes.Interface, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.ContentType = runtime.ContentTypeProtobuf
 	cfg.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
@@ -38,7 +51,7 @@ func Client(cfg *rest.Config) (kubernetes.Interface, error) {
 	var custom dynamic.Interface
 	connection, err := rest.HTTPClientFor(cfg)
 	if err == nil {
-		c, err = kubernetes.NewForConfigAndClient(cfg, connection)
+		c, err = typed(cfg, connection)
 	}
 	if err == nil {
 		custom, err = dynamic.NewForConfigAndClient(cfg, connection)

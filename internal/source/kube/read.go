@@ -25,7 +25,7 @@ func UserClient(kubeconfig, context string) (kubernetes.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Client(cfg)
+	return CommandClient(cfg)
 }
 
 // UserConfig returns the settings of UserClient.

@@ -54,13 +54,13 @@ func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
 	if err != nil {
 		return nil, err
 	}
-	direct, err := kube.Client(cfg)
+	direct, err := kube.CommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}
 	cfg = rest.CopyConfig(cfg)
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return &responseCache{next: next} })
-	cached, err := kube.Client(cfg)
+	cached, err := kube.CommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}

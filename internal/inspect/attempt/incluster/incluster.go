@@ -45,7 +45,7 @@ func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer attempt
 	if err != nil {
 		return attempt.Failed(r, err)
 	}
-	api, err := kube.Client(config)
+	api, err := kube.CommandClient(config)
 	if err != nil {
 		return attempt.Failed(r, err)
 	}

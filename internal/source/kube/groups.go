@@ -1,0 +1,116 @@
+package kube
+
+import (
+	"cmp"
+	"net/http"
+
+	"k8s.io/client-go/discovery"
+	"k8s.io/client-go/kubernetes"
+	admissionregistrationv1 "k8s.io/client-go/kubernetes/typed/admissionregistration/v1"
+	appsv1 "k8s.io/client-go/kubernetes/typed/apps/v1"
+	authorizationv1 "k8s.io/client-go/kubernetes/typed/authorization/v1"
+	batchv1 "k8s.io/client-go/kubernetes/typed/batch/v1"
+	coordinationv1 "k8s.io/client-go/kubernetes/typed/coordination/v1"
+	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	discoveryv1 "k8s.io/client-go/kubernetes/typed/discovery/v1"
+	networkingv1 "k8s.io/client-go/kubernetes/typed/networking/v1"
+	policyv1 "k8s.io/client-go/kubernetes/typed/policy/v1"
+	rbacv1 "k8s.io/client-go/kubernetes/typed/rbac/v1"
+	"k8s.io/client-go/rest"
+)
+
+// commandGroups is a clientset with only the API groups that the commands use. That of client-go links all groups,
+// which adds megabytes to kubectl-minato. A test in archtest fails if a command uses another group.
+type commandGroups struct {
+	kubernetes.Interface  // nil
+	servers               *discovery.DiscoveryClient
+	admissionregistration *admissionregistrationv1.AdmissionregistrationV1Client
+	apps                  *appsv1.AppsV1Client
+	authorization         *authorizationv1.AuthorizationV1Client
+	batch                 *batchv1.BatchV1Client
+	coordination          *coordinationv1.CoordinationV1Client
+	core                  *corev1.CoreV1Client
+	discovery             *discoveryv1.DiscoveryV1Client
+	networking            *networkingv1.NetworkingV1Client
+	policy                *policyv1.PolicyV1Client
+	rbac                  *rbacv1.RbacV1Client
+}
+
+// PlainCommandClient is CommandClient with JSON, and without custom resources.
+func PlainCommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
+	cfg = rest.CopyConfig(cfg)
+	cfg.UserAgent = cmp.Or(cfg.UserAgent, rest.DefaultKubernetesUserAgent())
+	connection, err := rest.HTTPClientFor(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return newCommandGroups(cfg, connection)
+}
+
+func newCommandGroups(cfg *rest.Config, connection *http.Client) (_ kubernetes.Interface, failure error) {
+	g := &commandGroups{}
+	g.servers = connect(discovery.NewDiscoveryClientForConfigAndClient, cfg, connection, &failure)
+	g.admissionregistration = connect(admissionregistrationv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.apps = connect(appsv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.authorization = connect(authorizationv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.batch = connect(batchv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.coordination = connect(coordinationv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.core = connect(corev1.NewForConfigAndClient, cfg, connection, &failure)
+	g.discovery = connect(discoveryv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.networking = connect(networkingv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.policy = connect(policyv1.NewForConfigAndClient, cfg, connection, &failure)
+	g.rbac = connect(rbacv1.NewForConfigAndClient, cfg, connection, &failure)
+	return g, failure
+}
+
+// connect returns the client of one group, and keeps the first error in failure.
+func connect[T any](create func(*rest.Config, *http.Client) (*T, error), cfg *rest.Config, connection *http.Client,
+	failure *error) *T {
+	client, err := create(cfg, connection)
+	if *failure == nil {
+		*failure = err
+	}
+	return client
+}
+
+func (g *commandGroups) Discovery() discovery.DiscoveryInterfaces { return g.servers }
+
+func (g *commandGroups) AdmissionregistrationV1() admissionregistrationv1.AdmissionregistrationV1Interface {
+	return g.admissionregistration
+}
+
+func (g *commandGroups) AppsV1() appsv1.AppsV1Interface {
+	return g.apps
+}
+
+func (g *commandGroups) AuthorizationV1() authorizationv1.AuthorizationV1Interface {
+	return g.authorization
+}
+
+func (g *commandGroups) BatchV1() batchv1.BatchV1Interface {
+	return g.batch
+}
+
+func (g *commandGroups) CoordinationV1() coordinationv1.CoordinationV1Interface {
+	return g.coordination
+}
+
+func (g *commandGroups) CoreV1() corev1.CoreV1Interface {
+	return g.core
+}
+
+func (g *commandGroups) DiscoveryV1() discoveryv1.DiscoveryV1Interface {
+	return g.discovery
+}
+
+func (g *commandGroups) NetworkingV1() networkingv1.NetworkingV1Interface {
+	return g.networking
+}
+
+func (g *commandGroups) PolicyV1() policyv1.PolicyV1Interface {
+	return g.policy
+}
+
+func (g *commandGroups) RbacV1() rbacv1.RbacV1Interface {
+	return g.rbac
+}
