@@ -24,11 +24,11 @@ import (
 
 func main() {
 	ctx := context.Background()
-	cfg, err := kube.UserConfig(os.Args[1], "")
+	account, err := kube.UserConfig(os.Args[1], "")
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, err := kube.Client(cfg)
+	client, err := kube.Client(account)
 	if err != nil {
 		log.Fatal(err)
 	}
