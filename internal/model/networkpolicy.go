@@ -25,7 +25,7 @@ func (p NetworkPolicy) Ref() ObjectRef {
 	return ObjectRef{Kind: cmp.Or(p.Kind, "NetworkPolicy"), ObjectName: ObjectName{Namespace: p.Namespace, Name: p.Name}}
 }
 
-// UnreadRule is a rule of which only the connections are known that it may hold for.
+// UnreadRule is a rule that minato cannot evaluate. Its PolicyRule covers every connection that it may match.
 type UnreadRule struct {
 	PolicyRule
 	Denies bool // otherwise it may allow

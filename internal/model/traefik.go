@@ -81,5 +81,8 @@ type Vendors struct {
 // TraefikSelector matches the pods of Traefik's chart, which k3s uses too.
 const TraefikSelector = "app.kubernetes.io/name=traefik"
 
-// AskTraefik is the fix for a gap in what is known about a route.
-const AskTraefik = "on the cluster, try --probe, or look at the router in Traefik's dashboard"
+// TraefikGapf returns a Finding about something that is unknown about a route. Its fix says how to find out.
+func TraefikGapf(format string, v ...any) Finding {
+	return UncheckedObject.Findingf(format, v...).
+		Fixf("on the cluster, try --probe, or look at the router in Traefik's dashboard")
+}

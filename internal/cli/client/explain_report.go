@@ -37,7 +37,8 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 }
 
 func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
-	if r.Ignore(e.exceptions); !e.calls {
+	r.Ignore(e.exceptions)
+	if !e.calls {
 		r.Calls = nil
 	}
 	output, text := e.output, e.screen.report

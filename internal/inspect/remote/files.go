@@ -93,7 +93,8 @@ func (f *files) addGap(r *explain.Result) {
 	}
 	r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", what, gap.Text))
 	gap.Text = fmt.Sprintf("%s may exist outside the files: %s", what, gap.Text)
-	if r.Unsure(gap); r.Code.Row().ChangedBy&model.MorePolicies == 0 {
+	r.Unsure(gap)
+	if r.Code.Row().ChangedBy&model.MorePolicies == 0 {
 		r.Cause, r.Cure, r.Advice = gap.Text, gap.Fix, nil
 	}
 }

@@ -27,7 +27,8 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 			return all, err
 		}
 		if slices.Contains(sets, set) {
-			if all.Include(f.check(), set.Root); set.Root != "" {
+			all.Include(f.check(), set.Root)
+			if set.Root != "" {
 				all.Roots = append(all.Roots, set.Root)
 			}
 		}

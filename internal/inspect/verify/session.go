@@ -36,7 +36,7 @@ func Start(ctx context.Context, cfg Config) (*Session, error) {
 	config := rest.CopyConfig(cfg.REST)
 	config.QPS, config.Burst, config.RateLimiter, config.Timeout = 100, 200, nil, 20*time.Second
 	config.WarningHandler = rest.NoWarnings{}
-	api, err := kube.PlainCommandClient(config)
+	api, err := kube.CommandClient(config)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the API: %w", err)
 	}

@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"cmp"
 	"net/http"
 
 	"k8s.io/client-go/discovery"
@@ -34,17 +33,6 @@ type commandGroups struct {
 	networking            *networkingv1.NetworkingV1Client
 	policy                *policyv1.PolicyV1Client
 	rbac                  *rbacv1.RbacV1Client
-}
-
-// PlainCommandClient is CommandClient with JSON, and without custom resources.
-func PlainCommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
-	cfg = rest.CopyConfig(cfg)
-	cfg.UserAgent = cmp.Or(cfg.UserAgent, rest.DefaultKubernetesUserAgent())
-	connection, err := rest.HTTPClientFor(cfg)
-	if err != nil {
-		return nil, err
-	}
-	return newCommandGroups(cfg, connection)
 }
 
 func newCommandGroups(cfg *rest.Config, connection *http.Client) (_ kubernetes.Interface, failure error) {

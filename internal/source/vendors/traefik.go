@@ -109,7 +109,7 @@ func (t *traefik) routes(o Object) (all []*model.TraefikRoute) {
 }
 
 func (r *traefikRoute) gapf(format string, v ...any) {
-	r.Gaps.Add(model.UncheckedObject.Findingf(format, v...).Fixf(model.AskTraefik))
+	r.Gaps.Add(model.TraefikGapf(format, v...))
 }
 
 func (r *traefikRoute) problem(in model.ObjectRef, field string, f model.Finding) {

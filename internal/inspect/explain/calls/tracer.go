@@ -30,7 +30,8 @@ func (t tracer) callsOf(caller model.Caller) (all []outcome) {
 		o := outcome{Call: &check.Call{Kind: workload.Kind, Namespace: pod.Namespace, Name: workload.Name, To: c.String(),
 			Address: c.Address(), Pod: model.ObjectName{Namespace: pod.Namespace, Name: pod.Name}, At: c.At, Port: c.Port,
 			Service: r.Service, Verdict: r.Verdict, Certain: r.Certain, Code: r.Code, Cause: cmp.Or(r.Gap.Text, r.Cause)}}
-		if t.judge(&o, c, &r); r.Code == model.DNSUnused || r.Code == model.PolicyBlocksDNS {
+		t.judge(&o, c, &r)
+		if r.Code == model.DNSUnused || r.Code == model.PolicyBlocksDNS {
 			if seen[r.Code] {
 				o.finding = model.Finding{}
 			}

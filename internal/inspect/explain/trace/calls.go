@@ -36,7 +36,8 @@ func (all Tracer) Follow(from model.Pod, to explain.Destination) (explain.Result
 	if err != nil {
 		return r, err
 	}
-	if t.applyPolicies(); t.translating == nil { // otherwise the Service has chosen the port, and has that finding
+	t.applyPolicies()
+	if t.translating == nil { // otherwise the Service has chosen the port, and has that finding
 		t.checkPrograms()
 	}
 	r.Settle()

@@ -25,7 +25,8 @@ func (t *trace) toTraefik() bool {
 		t.r.Notef("%s", cause.NoEffect(routes[0].Ref))
 		return false
 	}
-	if t.r.Verdict = explain.Delivered; !t.followTraefik() {
+	t.r.Verdict = explain.Delivered
+	if !t.followTraefik() {
 		t.r.Verdict = ""
 		return false
 	}
@@ -61,7 +62,7 @@ func (t *trace) followTraefik() bool {
 		return true
 	}
 	if served && (rival.Host != "" || rival.Rule == nil) {
-		r.Unsure(traefikGap("an Ingress or a Gateway's route has rules for %s too", host))
+		r.Unsure(model.TraefikGapf("an Ingress or a Gateway's route has rules for %s too", host))
 	}
 	t.forwardBy(chosen)
 	r.Suspect(skipped)
@@ -75,14 +76,10 @@ func (t *trace) hasIngresses() bool {
 	return false
 }
 
-func traefikGap(format string, v ...any) model.Finding {
-	return model.UncheckedObject.Findingf(format, v...).Fixf(model.AskTraefik)
-}
-
 // doubtCandidates records the first route whose match is unknown.
 func (t *trace) doubtCandidates(all []cause.Candidate) {
 	if len(all) > 0 {
-		t.r.Unsure(traefikGap("%s may take the request: %s", all[0], all[0].Why))
+		t.r.Unsure(model.TraefikGapf("%s may take the request: %s", all[0], all[0].Why))
 	}
 }
 
@@ -100,7 +97,7 @@ func (t *trace) chooseRoute(all []cause.Candidate) (chosen *model.TraefikRoute, 
 			chosen = cmp.Or(chosen, c.TraefikRoute)
 		default:
 			if next := all[min(i+1, len(all)-1)]; next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
-				t.r.Unsure(traefikGap("%s has the same priority as %s, so Traefik may choose either", next, c))
+				t.r.Unsure(model.TraefikGapf("%s has the same priority as %s, so Traefik may choose either", next, c))
 			}
 			return c.TraefikRoute, skipped
 		}
@@ -123,7 +120,8 @@ func (t *trace) unrouted404(named []*model.TraefikRoute, skipped model.Finding) 
 		r.Blame(skipped)
 	case !t.to.TLS() && len(t.Traefik().Candidates(&secure)) > 0:
 		r.Blame(model.RouteMissing.Findingf("the routes for %s are only for HTTPS", host).Fixf("ask for %s", &secure))
-		r.Unsure(traefikGap("Traefik's entry point web may redirect the request to HTTPS, for which there is a route"))
+		r.Unsure(model.TraefikGapf(
+			"Traefik's entry point web may redirect the request to HTTPS, for which there is a route"))
 	case len(named) > 0:
 		r.Advise("add a route for this path and entry point to %s", named[0].Ref)
 	case similar != "":
@@ -147,10 +145,10 @@ func (t *trace) forwardBy(route *model.TraefikRoute) {
 		case b.Share == 0:
 		case s == nil:
 			elsewhere = "Service " + b.Service.String()
-			r.Unsure(traefikGap("this account may not read %s", elsewhere))
+			r.Unsure(model.TraefikGapf("this account may not read %s", elsewhere))
 		case port == nil:
 			if elsewhere = s.ExternalName; !b.External {
-				r.Unsure(traefikGap("Service %s is an ExternalName, which Traefik follows only with "+
+				r.Unsure(model.TraefikGapf("Service %s is an ExternalName, which Traefik follows only with "+
 					"allowExternalNameServices", s.Name))
 			}
 			r.Uncheckedf("whether %s answers", elsewhere)
