@@ -179,6 +179,8 @@ func TestAPortThatIsNotDeclaredMayBeInTheSettings(t *testing.T) {
 		"command: [run, '--addr=:9090']":             named,
 		"env: [{name: BIND, value: '0.0.0.0:9090'}]": named,
 		"env: [{name: METRIC_PORT, value: '9090'}]":  named,
+		"args: ['--addr=$(POD_IP):9090']":            named,
+		"args: ['${METRICS_PORT:=9090}']":            named,
 		"envFrom: [{configMapRef: {name: c}}]":       named,
 		"envFrom: [{configMapRef: {name: other}}]":   "",
 		"args: ['--addr=127.0.0.1:9090']":            "",

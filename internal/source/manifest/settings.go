@@ -71,7 +71,7 @@ func (s *Set) settingsOf(p *pod) (all []string) {
 		return nil
 	}
 	for _, v := range settings.Of(p.Pod, configMap) {
-		all = append(all, v.Name+"="+v.Text)
+		all = append(all, v.Name+"="+v.Text, v.Name+"="+v.Written)
 	}
 	return all
 }

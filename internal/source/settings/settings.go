@@ -33,6 +33,7 @@ type Value struct {
 	model.Setting
 	Form      Form
 	Text      string
+	Written   string // Text with the references to variables in place of their values
 	Container int
 	// Words has the field of each word of a Command, by the offset in Text at which that word starts.
 	Words map[int]string
@@ -78,7 +79,7 @@ func Of(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []V
 // readVariables follows the kubelet: env comes after envFrom, and may refer to the variables before it.
 func (c container) readVariables() {
 	set := func(at model.Setting, text string) {
-		c.variables[at.Name] = Value{Setting: at, Text: text, Container: c.index}
+		c.variables[at.Name] = Value{Setting: at, Text: text, Written: text, Container: c.index}
 	}
 	for _, from := range c.EnvFrom {
 		if from.ConfigMapRef == nil {
@@ -92,7 +93,7 @@ func (c container) readVariables() {
 		at := model.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.field, i)}
 		switch from := e.ValueFrom; {
 		case from == nil:
-			set(at, c.expand(e.Value))
+			c.variables[e.Name] = Value{Setting: at, Text: c.expand(e.Value), Written: e.Value, Container: c.index}
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			set(at, c.pod.Namespace)
 		case from.ConfigMapKeyRef != nil:
@@ -137,13 +138,14 @@ func (c container) command() Value {
 	v := Value{Setting: model.Setting{Name: "the command of " + c.Name}, Form: Command, Container: c.index,
 		Words: map[int]string{}}
 	var text strings.Builder
-	for i, word := range slices.Concat(c.Command, c.Args) {
+	words := slices.Concat(c.Command, c.Args)
+	for i, word := range words {
 		if v.Words[text.Len()] = fmt.Sprintf("%s.command[%d]", c.field, i); i >= len(c.Command) {
 			v.Words[text.Len()] = fmt.Sprintf("%s.args[%d]", c.field, i-len(c.Command))
 		}
 		text.WriteString(c.expand(word) + " ")
 	}
-	v.Text = text.String()
+	v.Text, v.Written = text.String(), strings.Join(words, " ")
 	return v
 }
 
@@ -159,7 +161,7 @@ func (c container) files() (all []Value) {
 				}
 				if (i >= 0 || len(items) == 0) && (mount.SubPath == "" || mount.SubPath == file) {
 					all = append(all, Value{Setting: inConfigMap(key, configMap, key), Form: File, Container: c.index,
-						Text: c.expand(strings.TrimPrefix(data[key], "\ufeff"))})
+						Text: c.expand(strings.TrimPrefix(data[key], "\ufeff")), Written: data[key]})
 				}
 			}
 		}
