@@ -36,6 +36,8 @@ var (
 		"image tag version chown owner label labels schema xmlns description example runbook noproxy vite")
 	unrelatedParts = regexp.MustCompile(`no proxy|react app|vue app|root url|site url|server name|web host|virtual host`)
 	wordStart      = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+	// nginxDirectives must match exactly, because PROXY_PASS may be the password for a proxy.
+	nginxDirectives = setOf("proxy_pass grpc_pass fastcgi_pass uwsgi_pass scgi_pass")
 )
 
 // wordsOf splits a name in any of the usual styles, such as DB_HOST, --db-host or dbHost.
@@ -60,7 +62,7 @@ func roleOf(name string) role {
 	switch {
 	case strings.HasSuffix(last, "host") && last != "ghost", last == "hosts":
 		r = host
-	case addressWords[last], last == "pass" && len(words) == 2 && strings.Contains("proxy grpc fastcgi uwsgi", words[0]):
+	case addressWords[last], nginxDirectives[name]:
 		r = address
 	case strings.HasSuffix(last, "port"):
 	case has(secretWords) || secretParts.MatchString(text):

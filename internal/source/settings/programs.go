@@ -15,9 +15,14 @@ var (
 	ports  = regexp.MustCompile(`^[^;|&]*?\s(?:-([pP])\s*|--port[= ])["']?(\d+)\b`)
 )
 
+// maxArguments limits the bytes that are searched after a command.
+const maxArguments = 200
+
 // follow reads the arguments of a known command.
 func (s *scanner) follow(command, arguments string, offset int) {
-	arguments = arguments[:min(len(arguments), 200)]
+	if len(arguments) > maxArguments { // a part of a host or a port would be a wrong one
+		arguments = arguments[:strings.LastIndexByte(arguments[:maxArguments], ' ')+1]
+	}
 	switch command {
 	case "upstream":
 		s.defined[word.FindString(arguments)] = true

@@ -31,12 +31,12 @@ type scanner struct {
 	// program says that the value is source code, in which a plain word is a variable.
 	program bool
 
-	start     int    // the offset of the line
-	continued bool   // the word after the line has an @, so the line may end within a password
-	key       string // the last word that may name the next ones
-	heading   string // of the list that the line is an item of
-	blocks    []block
-	defined   map[string]bool // the upstreams of nginx, which only look like hosts
+	start   int    // the offset of the line
+	wrapped bool   // a backslash continues the last word of the line, which may be a password
+	key     string // the last word that may name the next ones
+	heading string // of the list that the line is an item of
+	blocks  []block
+	defined map[string]bool // the upstreams of nginx, which only look like hosts
 }
 
 // block is a run of lines with the same indentation.
@@ -48,15 +48,11 @@ type block struct {
 const hostPattern = `(\[[0-9a-fA-F:]+\]|[a-zA-Z0-9\x00][\w\x00.-]*)`
 
 var (
-	scheme    = regexp.MustCompile(`(?i)(?:[a-z][a-z0-9]*[+:])*[a-z][a-z0-9]*://`)
-	hostPort  = regexp.MustCompile(`^` + hostPattern + `(?::([\w\x00]*))?(?:$|[/?#;,"'` + "`" + `)\]}<\\|&])`)
-	word      = regexp.MustCompile(`\[[0-9a-fA-F:]+\]:\d+|[^\s"'` + "`" + `()\[\]{}<>,;=|&]+`)
-	option    = regexp.MustCompile(`[,;&]\w+=`) // after a host, as in redis://db,password=a@b
-	comment   = regexp.MustCompile(` [#;] `)
-	firstWord = regexp.MustCompile(`^\s*[^\s:=]*`)
-	password  = regexp.MustCompile(`(?i)(?:` + secretParts.String() + `)\w*\s*=`)
-	program   = regexp.MustCompile(`\.(py|rb|pl|php|lua|go|java|groovy|ts|mjs|cjs)$`)
-	assigns   = regexp.MustCompile(`^["']?\s*[:=]\s*["'\[]*$`)
+	scheme   = regexp.MustCompile(`(?i)(?:[a-z][a-z0-9]*[+:])*[a-z][a-z0-9]*://`)
+	hostPort = regexp.MustCompile(`^` + hostPattern + `(?::([\w\x00]*))?(?:$|[/?#;,"'` + "`" + `)\]}<\\|&])`)
+	word     = regexp.MustCompile(`\[[0-9a-fA-F:]+\]:\d+|[^\s"'` + "`" + `()\[\]{}<>,;=|&]+`)
+	program  = regexp.MustCompile(`\.(py|rb|pl|php|lua|go|java|groovy|ts|mjs|cjs)$`)
+	assigns  = regexp.MustCompile(`^["']?\s*[:=]\s*["'\[]*$`)
 )
 
 // scan returns the calls of a value. variables has the port settings among the pod's variables.
@@ -86,15 +82,15 @@ func scan(v Value, variables map[scope]portSetting) []model.Call {
 
 func (s *scanner) line(line string) {
 	text := strings.TrimLeft(line, " \t")
+	if strings.TrimSpace(text) == "" || text[0] == '#' || text[0] == ';' || strings.HasPrefix(text, "//") {
+		return
+	}
 	if s.Form == File {
 		s.enter(line)
 	}
-	if strings.HasPrefix(text, "#") || strings.HasPrefix(text, "//") || strings.HasPrefix(text, ";") {
+	line, open := s.withoutComment(line)
+	if open {
 		return
-	}
-	s.continued = strings.Contains(firstWord.FindString(s.Text[s.start+len(line):]), "@")
-	if at := comment.FindStringIndex(line); at != nil && (s.Form == File || line[at[0]+1] == '#') {
-		line, s.continued = line[:at[0]], strings.Contains(line[at[1]:], "@")
 	}
 	line = normalize(line)
 	if s.key = s.heading; s.Form == Variable {
@@ -134,7 +130,7 @@ func (s *scanner) enter(line string) {
 	indent, item := len(line)-len(text), strings.Contains(line[:len(line)-len(text)], "-")
 	for n := len(s.blocks); n > 0 && (s.blocks[n-1].indent > indent ||
 		s.blocks[n-1].indent == indent && (item || strings.HasPrefix(text, "["))); n-- {
-		if strings.TrimSpace(text) == "" {
+		if strings.TrimSpace(text) == "" { // only dashes
 			return
 		}
 		s.blocks = s.blocks[:n-1]
@@ -151,14 +147,12 @@ func (s *scanner) enter(line string) {
 }
 
 // url reads what follows a scheme, and returns the length of the URL. An @ that is not in the authority may end a
-// password with a slash or a space, so nothing before it counts. Nor does a URL that goes on in the next line.
+// password with a slash or a space, so nothing before it counts.
 func (s *scanner) url(written, rest string, offset int) (length int) {
 	length = indexOrEnd(rest, " \t\n\"'`")
 	authority := rest[:indexOrEnd(rest[:length], "/?#")]
 	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || i >= 0 && option.MatchString(rest[:i]) {
 		return i + indexOrEnd(rest[i:], " \t\n")
-	} else if i < 0 && s.continued && strings.TrimSpace(rest[length:]) == "" {
-		return length
 	}
 	c := model.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
 	c.Scheme, _, _ = strings.Cut(c.Scheme[strings.LastIndexByte(c.Scheme, ':')+1:], "+") // as in postgresql+psycopg
@@ -166,7 +160,7 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 	if c.Scheme == "dns" && authority == "" { // a target of gRPC
 		c.Scheme, hosts = "", strings.TrimPrefix(rest[:length], "/")
 	}
-	for one := range strings.SplitSeq(hosts, ",") {
+	for one := range strings.SplitSeq(hosts[:indexOrEnd(hosts, ";&")], ",") {
 		m := hostPort.FindStringSubmatch(one)
 		if m == nil || strings.HasSuffix(written, "+srv") {
 			break
@@ -194,17 +188,8 @@ func (s *scanner) role() role {
 
 // words reads a line from an offset on. assigned says that its first word is the value of the current key.
 func (s *scanner) words(line string, from int, assigned bool) {
-	if at := password.FindStringIndex(line[from:]); at != nil && strings.Contains(line[from+at[1]:], "@") {
-		line = line[:from+at[1]] // the @ may be a part of the password
-	}
-	if i := strings.LastIndexByte(line[from:], '@'); i >= 0 { // as in user:password@tcp(db:3306)
-		if before := strings.Fields(line[from : from+i]); len(before) > 0 && s.key == s.heading {
-			s.key = word.FindString(before[0])
-		}
-		from, assigned = from+i+1, false
-		if strings.HasPrefix(line[from:], "tcp(") && s.role() != secret {
-			s.key, from = "address", from+len("tcp(")
-		}
+	if i := strings.LastIndexByte(line[from:], '@'); i >= 0 {
+		from, assigned = s.skipCredentials(line, from, from+i, assigned), false
 	}
 	all := word.FindAllStringIndex(line[from:], -1)
 	for i, at := range all {

@@ -187,6 +187,46 @@ func TestNoPartOfACredentialIsTakenForAnAddress(t *testing.T) {
 	}
 }
 
+func TestPasswordsThatLookLikeAddresses(t *testing.T) {
+	variable := func(lines string) []model.Call { return callsOf(variables(lines), nil) }
+	command := func(args ...string) []model.Call { return callsOf(corev1.Container{Args: args}, nil) }
+	for name, c := range map[string]struct {
+		calls []model.Call
+		want  string
+	}{
+		"a name like grpc_pass":  {variable("RPC_PASS=hush:42\nS3_PASS=hush:43\nPROXY_PASS=hush:44"), ""},
+		"a comma in an option":   {variable("URL=mysql://db:1;password=a,hush"), "mysql://db:1"},
+		"an option with a dot":   {variable("URL=redis://db:1,ssl.password=a@hush"), ""},
+		"a short key":            {variable("DB_URL=Server=db;Pass=a@hush:42"), "db?"},
+		"a key in the password":  {variable("DSN=hush:42,pwd=a@tcp(db:1)/"), ""},
+		"a comment in a DSN":     {variable("DSN=hush:42 # a@tcp(db:1)/"), ""},
+		"an @ before a comment":  {variable("URL=redis://a:b@hush # c@db"), ""},
+		"a space and a comment":  {variable("URL=redis://hush:42 a # b@db"), ""},
+		"the value of a flag":    {command("server", "--password", "a@hush:42", "--backend", "api:81"), "api:81"},
+		"a user with a domain":   {command("server", "-u", "a@hush:42"), ""},
+		"JSON in one line":       {inFile("a.json", `{"url": "", "password": "a@hush:42"}`), ""},
+		"three lines":            {inFile("a.properties", "url=amqp://hush:42\\\n a\\\n b@db\n"), ""},
+		"an @ in both lines":     {inFile("a.yaml", "url: amqp://a:b@hush\n  c@db\n"), ""},
+		"a gap below the key":    {inFile("a.yaml", "users:\n\n# all\n  - hush:42\n"), ""},
+		"an @ in the next key":   {inFile("a.json", "{\"url\": \"http://api\",\n\"@type\": 1}"), "http://api:80"},
+		"a user that is no key":  {variable("DSN=user:hush@tcp(db:1)/"), "db:1"},
+		"a comment after a list": {command("a ; b # --url hush:42"), ""},
+	} {
+		if got := text(c.calls); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestALongCommandGivesNoPartOfAnAddress(t *testing.T) {
+	for length := range 220 {
+		c := corev1.Container{Args: []string{"psql", strings.Repeat("x", length), "-h", "postgres", "-p", "5432"}}
+		if got := text(callsOf(c, nil)); got != "postgres:5432" && got != "postgres" && got != "" {
+			t.Errorf("after %d bytes: %q", length, got)
+		}
+	}
+}
+
 func FuzzCalls(f *testing.F) {
 	f.Add("a:\n  - host: db\n    port: 1\nurl = x+y://u:p@[::1]:2,b/@ $(A) ${B:c} nc -z a 1 @tcp(")
 	f.Fuzz(func(t *testing.T, content string) {
