@@ -26,6 +26,18 @@ func TestWhatCiliumRejectsIsAFinding(t *testing.T) {
 	}
 }
 
+func TestAVariableInAPolicyOfCiliumMayHaveAnyValue(t *testing.T) {
+	for _, rule := range []string{`fromEntities: ["${FROM}"]`, `toPorts: [{ports: [{port: "8080", protocol: "${P}"}]}]`} {
+		all := backend + document("cilium.io/v2", "CiliumNetworkPolicy", "p, namespace: shop",
+			"endpointSelector: {}, ingress: [{"+rule+"}]")
+		got := askFiles(t, all, explain.Query{}) +
+			askFiles(t, all, explain.Query{To: "api:80", From: "deploy/cart", Namespace: "shop"})
+		if !says(got, "0 broken, 0 doubtful", "verdict   unknown", "!rejects") {
+			t.Errorf("%s:\n%s", rule, got)
+		}
+	}
+}
+
 func TestCiliumsSpecialSelectors(t *testing.T) {
 	ingress := document("networking.k8s.io/v1", "Ingress", "i, namespace: shop", "ingressClassName: cilium, rules: [{host: "+
 		"a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: api, port: {number: 80}}}}]}}]")
@@ -87,6 +99,12 @@ func TestARouteOfTraefikIsCertainOnlyIfTraefikLoadsIt(t *testing.T) {
 		{"a health check", route("", "", ", healthCheck: {path: /}", ""), []string{unknown}},
 		{"the only backend has no weight", route("", "", ", weight: 0", ""), []string{delivered}},
 		{"a token in the rule", route("", " && Header(`Key`, `hu)sh`)", "", ""), []string{unknown, "Header(...)", "!sh`"}},
+		{"a token like a variable", route("", " && Header(`Key`, `a$HUSH`)", "", ""), []string{unknown, "!HUSH"}},
+		{"a token as a default", route("", " && Query(`key`, `${KEY:=hush}`)", "", ""), []string{unknown, "!hush"}},
+		{"a # in an argument", plain + traefik("'--a=#', "+crd), []string{delivered}},
+		{"a rule may deny the client's egress", plain + document("cilium.io/v2", "CiliumNetworkPolicy", "p, namespace: shop",
+			"endpointSelector: {}, egress: [{toEntities: [all]}], egressDeny: [{toEntities: [cluster], "+
+				"toPorts: [{ports: [{port: '8000'}]}]}]"), []string{unknown, "shop/p may block"}},
 		{"a route for all TCP", plain + document("traefik.io/v1alpha1", "IngressRouteTCP", "t, namespace: shop",
 			"routes: [{match: 'HostSNI(`*`)', services: [{name: api, port: 80}]}]"), []string{unknown, "IngressRouteTCP"}},
 		{"the same at its own entry point", plain + document("traefik.io/v1alpha1", "IngressRouteTCP", "t, namespace: shop",

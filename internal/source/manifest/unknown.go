@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"minato/internal/source/manifest/document"
+	"minato/internal/source/vendors"
 	"minato/internal/text/plural"
 )
 
@@ -51,7 +52,7 @@ var (
 	portField      = regexp.MustCompile(`\.(port|targetPort|containerPort|number)$`)
 	addressField   = regexp.MustCompile(`\.ip$|^endpoints\.\d+\.addresses\.|^spec\.addresses\.\d+\.value$`)
 	nameField      = regexp.MustCompile(`\.(labels|matchLabels|selector)\.|(\.name|Name|\.namespace|\.host|\.hostname|` +
-		`\.match|\.image|\.subdomain|\.key|\.value|\.controller)$|\.(hosts|hostnames|values)\.\d+$`)
+		`\.image|\.subdomain|\.key|\.value|\.controller)$|\.(hosts|hostnames|values)\.\d+$`)
 	connectionKind = regexp.MustCompile(`^(Service|Ingress|Gateway|NetworkPolicy|IPAddressPool|Endpoint.*|.*Route)$`)
 )
 
@@ -169,6 +170,11 @@ func (u *Unknown) text(o *object, field, text string) any {
 		standIn = "/" + strings.TrimPrefix(standIn, "/")
 	case addressField.MatchString(field):
 		standIn = "203.0.113." + strconv.Itoa(int(1+crc32.ChecksumIEEE([]byte(standIn))%254))
+	case strings.HasSuffix(field, ".match"): // a token may look like a variable, or be the default of one
+		if written = pattern.FindString(vendors.RedactRule(text)); written == "" {
+			o.unknown = append(o.unknown, unknownValue{field, "a variable in a header or a query", standIn})
+			return standIn
+		}
 	case nameField.MatchString(field):
 	case portField.MatchString(field):
 		standIn = strconv.Itoa(int(40000 + crc32.ChecksumIEEE([]byte(standIn))%20000))

@@ -228,8 +228,12 @@ func (c *cilium) ports(p ciliumPorts, peers []model.PolicyPeer) model.PolicyRule
 		case n != 0:
 			port.First, port.Last = uint16(n), max(uint16(n), written.EndPort)
 		}
+		name := strings.ToLower(written.Protocol)
+		if isVariable(written.Protocol) {
+			name, rule.Partly = "any", true
+		}
 		for _, port.Protocol = range []model.Protocol{model.TCP, model.UDP, model.SCTP} {
-			if name := strings.ToLower(written.Protocol); name == "" || name == "any" || name == port.Protocol.String() {
+			if name == "" || name == "any" || name == port.Protocol.String() {
 				rule.Ports = append(rule.Ports, port)
 			}
 		}

@@ -23,9 +23,12 @@ var (
 	matchers = regexp.MustCompile(`^((host|hostsni|path|headers?|query)(regexp)?|pathprefix|hostheader|method|clientip|alpn)$`)
 )
 
+// RedactRule returns a rule of Traefik without the values of headers and queries.
+func RedactRule(rule string) string { return secretValues.ReplaceAllString(rule, "${1}...)") }
+
 // readRule parses the rule with Go's parser, as Traefik does. v2 says that a matcher may take several values.
 func (r *traefikRoute) readRule(v2 bool) {
-	defer func() { r.Rule = secretValues.ReplaceAllString(r.Rule, "${1}...)") }()
+	defer func() { r.Rule = RedactRule(r.Rule) }()
 	if r.Rule == "" || len(r.Rule) > maxRule { // one for UDP has none
 		return
 	}

@@ -20,7 +20,7 @@ type traefikSettings struct {
 
 var (
 	// These two match YAML within a string of JSON.
-	yamlComment = regexp.MustCompile(`#.*?(\\n|$)`)
+	yamlComment = regexp.MustCompile(`#(?:[^"\\]|\\[^n])*`) // up to the end of the line or of the string
 	yamlItem    = regexp.MustCompile(`\\n *- `)
 	// option matches a provider, or an option with its value.
 	option = regexp.MustCompile(`kubernetes(?:crd|ingress|gateway)|` +
@@ -29,7 +29,7 @@ var (
 )
 
 func readSettings(text string) (s traefikSettings) {
-	text = yamlItem.ReplaceAllString(yamlComment.ReplaceAllString(text, `\n`), ",")
+	text = yamlItem.ReplaceAllString(yamlComment.ReplaceAllString(text, ""), ",")
 	text = strings.ToLower(strings.ReplaceAll(text, `\n`, ";"))
 	ours := false
 	for _, m := range option.FindAllStringSubmatch(text, -1) {

@@ -53,6 +53,11 @@ func (p *policyCheck) doubtWayToProxy(client party) {
 		if d := netpol.Decide(p.policiesOf(client.Pod), netpol.Egress, c); d.Allowed != netpol.Yes {
 			names = append(names, named(d.Policies))
 		}
+		for _, policy := range p.policiesOf(client.Pod) {
+			if policy.Egress && client.SelectedBy(policy) != netpol.No && mayDenySomePod(policy) {
+				names = append(names, policy.Ref().String())
+			}
+		}
 	}
 	if guard := p.Vendors.GuardsEnvoy; guard.Name != "" && p.ofCilium(p.r) {
 		names = append(names, guard.String())
@@ -61,6 +66,15 @@ func (p *policyCheck) doubtWayToProxy(client party) {
 		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block the connection from %s to %s", names[0],
 			client.name, p.r.Proxy()).Fixf("%s", p.settle()))
 	}
+}
+
+// mayDenySomePod reports whether a rule that is not evaluated may deny a peer that is a pod, at any port.
+func mayDenySomePod(p model.NetworkPolicy) bool {
+	pod := party{End: netpol.End{Pod: &netpol.Pod{}}}.end(party{})
+	matches := func(peer model.PolicyPeer) bool { return pod.Is(peer, p.Namespace) != netpol.No }
+	return slices.ContainsFunc(p.Unread, func(r model.UnreadRule) bool {
+		return r.Denies && (len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, matches))
+	})
 }
 
 // doubtDenial says so if a policy that is not evaluated may allow each direction that is denied.
