@@ -115,3 +115,6 @@ func (all Findings) Texts() (texts []string) {
 	}
 	return texts
 }
+
+// KindAnnotation is the kind of a Cause that is one of minato's own annotations. Its name is the key.
+const KindAnnotation = "annotation"

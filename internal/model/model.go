@@ -259,6 +259,8 @@ type Service struct {
 	LoadBalancerHosts     []string     // the host names in it
 	GatewayUID            string       // of the Gateway that owns it, see FrontOf; usually empty
 	Findings              Findings     // parts that package source could not use, worded for the user
+	// DrainTimeout is the value of DrainAnnotation; nil without one.
+	DrainTimeout *time.Duration
 	// GatewayAnnotations are all its annotations, but only with GatewayUID: the leader keeps them as the Gateway says.
 	GatewayAnnotations map[string]string
 	// Silent has the nodes whose heartbeats have stopped and that have endpoints of the Service or of its shares, sorted.
@@ -327,6 +329,8 @@ type Node struct {
 	Zone   string
 	Labels map[string]string // only those by which advertisements and peers select nodes
 	Ready  bool
+	// Unknown is the condition Ready=Unknown: the kubelet has stopped reporting.
+	Unknown bool
 	// NoLoadBalancers is the label node.kubernetes.io/exclude-from-external-load-balancers.
 	NoLoadBalancers bool
 	NoNetwork       bool // the condition NetworkUnavailable

@@ -90,6 +90,7 @@ func (s *Service) attributes() string {
 	add(s.InternalTrafficPolicy == Local, "internal=Local")
 	add(s.ExternalTrafficPolicy == Local, "external=Local")
 	add(s.SessionAffinity > 0, "affinity=%s", s.SessionAffinity)
+	add(s.DrainTimeout != nil, "drainTimeout=%s", s.DrainTimeout)
 	add(len(s.SourceRanges) > 0, "sources=%v", s.SourceRanges)
 	add(s.HealthCheckNodePort > 0, "healthCheckNodePort=%d", s.HealthCheckNodePort)
 	add(s.PublishNotReady, "publishNotReady")
@@ -108,6 +109,9 @@ func (s *Service) attributes() string {
 func (n *Node) attributes() (a string) {
 	if n.NoLoadBalancers {
 		a += " noLoadBalancers"
+	}
+	if n.Unknown {
+		a += " unknown"
 	}
 	if n.Leaving {
 		a += " leaving"

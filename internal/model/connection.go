@@ -1,0 +1,98 @@
+package model
+
+import (
+	"net/netip"
+	"time"
+)
+
+// DrainAnnotation of a Service limits how long connections stay with a backend that gets no new ones.
+const DrainAnnotation = "minato.io/drain-timeout"
+
+// BackendKey identifies a backend within its Service.
+type BackendKey struct {
+	Backend  netip.AddrPort
+	Protocol Protocol
+}
+
+// Key returns the backend's identity.
+func (b *Backend) Key() BackendKey { return BackendKey{b.Addr, b.Protocol} }
+
+// Connection is an open connection to a backend of a Service.
+type Connection struct {
+	Service ServiceName
+	BackendKey
+	ID uint32 // in conntrack, or in the HTTP proxy
+
+	// The connections of the HTTP proxy lack these.
+	PortName                 string
+	Client, Frontend, SeenAs netip.AddrPort
+	Answered                 bool // it is one of TCP, and its backend has answered the SYN
+}
+
+// EndReason says why minato ends a connection. The values are those of a label of metrics.
+type EndReason string
+
+// The reasons.
+const (
+	DrainTimeout EndReason = "drain_timeout"
+	DeadNode     EndReason = "dead_node"
+)
+
+// Because completes a sentence about the end of a connection.
+func (r EndReason) Because() string {
+	if r == DeadNode {
+		return "because the backend's node is dead"
+	}
+	return "because of " + DrainAnnotation
+}
+
+// Ending says when and why the connections to a backend end. The zero value leaves them open.
+type Ending struct {
+	Reason EndReason
+	At     time.Time
+	Pod    string // "namespace/name" of the backend; empty if it is unknown
+}
+
+// Due reports whether the time of the Ending has passed.
+func (e Ending) Due(now time.Time) bool { return e.Reason != "" && e.At.Before(now) }
+
+// or returns the earlier Ending.
+func (e Ending) or(o Ending) Ending {
+	if e.Reason == "" || o.Reason != "" && o.At.Before(e.At) {
+		return o
+	}
+	return e
+}
+
+// OldBackend counts a node's connections to a backend that gets no new ones.
+type OldBackend struct {
+	Addr        netip.AddrPort
+	Pod         string
+	Open, Ended int
+	Reason      EndReason     // empty: the open ones stay
+	Left        time.Duration // until the open ones end
+}
+
+// BackendsInUse returns the backends that get new connections from node n, or would without topology and traffic
+// policies.
+func (s *Service) BackendsInUse(n *Node) map[BackendKey]*Backend {
+	type pool struct {
+		port   string
+		ipv6   bool
+		policy TrafficPolicy
+	}
+	used, asked := map[BackendKey]*Backend{}, map[pool]bool{}
+	add := func(f Frontend, n *Node, scope Scope) {
+		if p := (pool{f.PortName, f.Addr.Addr().Is6(), s.Policy(f, scope)}); !asked[p] {
+			asked[p] = true
+			for _, b := range Select(s, f, n, scope).Backends {
+				used[b.Key()] = b
+			}
+		}
+	}
+	for _, f := range s.Frontends {
+		add(Frontend{Addr: f.Addr, Protocol: f.Protocol, PortName: f.PortName, Kind: LoadBalancer}, nil, Inside)
+		add(f, n, Outside) // policy Local may fall back to a terminating backend
+	}
+	return used
+}

@@ -1,0 +1,274 @@
+package model
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Drains decides when open connections end, for the kernel and for the HTTP proxy. There are two rules:
+//
+//   - With DrainAnnotation, connections end when their backend has not been in use for that time.
+//   - TCP connections end when their backend is not serving, and two witnesses say that its node is dead.
+//
+// Every timer starts when Drains first sees its cause, so a restart of the process never shortens one. The caller
+// provides the time, and must not use Drains from two goroutines at once.
+type Drains struct {
+	keepDead bool
+	seen     *Snapshot
+	nodes    suspects
+	services map[ServiceName]*drain // those with the annotation, or with a backend that is not serving
+	sharing  map[ServiceName]bool   // the Services with shares
+	next     Ending                 // none that has yet to be swept is earlier
+}
+
+// drain is the state of one Service.
+type drain struct {
+	timeout   *time.Duration
+	annotated time.Time // when the timers of unknown backends have started
+	retimed   time.Time // when timeout got its value
+	used      map[BackendKey]*Backend
+	unused    map[BackendKey]departure
+	down      map[BackendKey]departure // not serving, or removed while their node was a suspect
+	swept     time.Time                // connections have ended if they were due then
+}
+
+// departure says since when a backend is unused or down.
+type departure struct {
+	since     time.Time
+	pod, node string
+	removed   bool
+}
+
+// NewDrains returns Drains without Services. keepDead turns off the rule for dead nodes.
+func NewDrains(keepDead bool) *Drains {
+	return &Drains{keepDead: keepDead, seen: Empty(), nodes: suspects{}, services: map[ServiceName]*drain{},
+		sharing: map[ServiceName]bool{}}
+}
+
+// Snapshot returns that of the last Update.
+func (all *Drains) Snapshot() *Snapshot { return all.seen }
+
+// Update starts and stops the timers for a complete snapshot.
+func (all *Drains) Update(next *Snapshot, now time.Time) {
+	changes := Diff(all.seen, next)
+	witnessed := all.nodes.update(all.seen, next, changes.NodeChanges, now)
+	for _, c := range changes.Services {
+		delete(all.sharing, c.Name)
+		if c.New == nil {
+			delete(all.services, c.Name)
+			continue
+		}
+		if len(c.New.Shares) > 0 {
+			all.sharing[c.Name] = true
+		}
+		d := cmp.Or(all.services[c.Name], new(drain))
+		d.updateUnused(c.New, next.Node, now)
+		if !all.keepDead {
+			d.updateDown(c, all.nodes, now)
+		}
+		all.schedule(c.Name, d)
+	}
+	if witnessed {
+		all.scheduleAll()
+	}
+	all.seen = next
+}
+
+func (d *drain) updateUnused(s *Service, n *Node, now time.Time) {
+	switch {
+	case s.DrainTimeout == nil:
+		d.timeout, d.used, d.unused = nil, nil, nil
+		return
+	case d.timeout == nil:
+		d.annotated, d.retimed, d.unused = now, now, map[BackendKey]departure{}
+	case *d.timeout != *s.DrainTimeout:
+		d.retimed = now
+	}
+	used := s.BackendsInUse(n)
+	for key, b := range d.used {
+		if used[key] == nil {
+			d.unused[key] = departure{since: now, pod: b.Target}
+		}
+	}
+	for key := range used {
+		delete(d.unused, key)
+	}
+	d.timeout, d.used = s.DrainTimeout, used
+}
+
+// updateDown also remembers removed backends, because a database's operator may move its label before the node counts
+// as dead.
+func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
+	note := func(b *Backend, removed bool) {
+		if b.Protocol != TCP || b.NodeName == "" {
+			return
+		}
+		if d.down == nil {
+			d.down = map[BackendKey]departure{}
+		}
+		gone := departure{now, b.Target, b.NodeName, removed}
+		if old := d.down[b.Key()]; old.node == gone.node {
+			gone.since = old.since
+		}
+		d.down[b.Key()] = gone
+	}
+	if c.Old != nil && len(nodes)+len(d.down) > 0 {
+		for b := range c.Old.AllBackends() {
+			if _, suspect := nodes[b.NodeName]; suspect || !b.Serving {
+				note(b, true) // unless the loops below find it again
+			}
+		}
+	}
+	for b := range c.New.AllBackends() {
+		if !b.Serving {
+			note(b, false)
+		}
+	}
+	for b := range c.New.AllBackends() {
+		if b.Serving && len(d.down) > 0 {
+			delete(d.down, b.Key())
+		}
+	}
+}
+
+// schedule forgets what no longer matters about a Service, and makes sure that Next is not after its first Ending.
+func (all *Drains) schedule(name ServiceName, d *drain) {
+	maps.DeleteFunc(d.unused, func(_ BackendKey, gone departure) bool { return d.timedOut(gone).Due(d.swept) })
+	maps.DeleteFunc(d.down, func(_ BackendKey, gone departure) bool {
+		_, suspect := all.nodes[gone.node]
+		return gone.removed && (!suspect || all.died(gone).Due(d.swept))
+	})
+	if d.timeout == nil && len(d.down) == 0 {
+		delete(all.services, name)
+		return
+	}
+	all.services[name], all.next = d, all.next.or(all.first(d))
+}
+
+func (all *Drains) scheduleAll() {
+	all.next = Ending{}
+	for name, d := range all.services {
+		all.schedule(name, d)
+	}
+}
+
+func (d *drain) timedOut(gone departure) Ending {
+	return Ending{DrainTimeout, later(gone.since.Add(*d.timeout), d.retimed), gone.pod}
+}
+
+func (all *Drains) died(gone departure) Ending {
+	if at, dead := all.nodes[gone.node].deadSince(); dead {
+		return Ending{DeadNode, later(at, gone.since), gone.pod}
+	}
+	return Ending{}
+}
+
+// first returns the earliest Ending of a Service that has yet to be swept.
+func (all *Drains) first(d *drain) (first Ending) {
+	add := func(e Ending) {
+		if !e.Due(d.swept) {
+			first = first.or(e)
+		}
+	}
+	if d.timeout != nil {
+		add(d.timedOut(departure{since: d.annotated}))
+	}
+	for _, gone := range d.unused {
+		add(d.timedOut(gone))
+	}
+	for _, gone := range d.down {
+		add(all.died(gone))
+	}
+	return first
+}
+
+// Next returns the time after which Due may have Services. It is zero if no timer runs.
+func (all *Drains) Next() time.Time { return all.next.At }
+
+// Due returns the Services that may have connections to end. It leaves out those that are not programmed yet, because
+// their clients would connect to the same backends again.
+func (all *Drains) Due(now time.Time, held func(ServiceName) bool) map[ServiceName]*Service {
+	due := map[ServiceName]*Service{}
+	for name, d := range all.services {
+		if all.first(d).Due(now) && !held(name) {
+			due[name] = all.seen.Service(name)
+		}
+	}
+	for name := range all.sharing {
+		s := all.seen.Service(name)
+		for _, shares := range s.Shares {
+			if !held(name) && slices.ContainsFunc(shares, func(o ServiceShare) bool { return due[o.Service] != nil }) {
+				due[name] = s
+			}
+		}
+	}
+	return due
+}
+
+// Swept records that the connections of some Services have ended, as far as they were due at a time.
+func (all *Drains) Swept(services map[ServiceName]*Service, at time.Time) {
+	for name := range services {
+		if d := all.services[name]; d != nil {
+			d.swept = at
+		}
+	}
+	all.scheduleAll()
+}
+
+// Ending returns when a connection ends, if nothing changes.
+func (all *Drains) Ending(c Connection) Ending {
+	e := all.known(c.Service, c.BackendKey)
+	if d := all.services[c.Service]; d != nil && d.timeout != nil && d.used[c.BackendKey] == nil {
+		if _, known := d.unused[c.BackendKey]; !known { // it was gone before the annotation or this process came
+			e = e.or(d.timedOut(departure{since: d.annotated}))
+		}
+	}
+	if all.sharing[c.Service] {
+		e = e.or(all.ofShares(c))
+	}
+	return e
+}
+
+// known returns the Ending of a backend whose departure from a Service was seen.
+func (all *Drains) known(service ServiceName, key BackendKey) (e Ending) {
+	if d := all.services[service]; d != nil {
+		e = all.died(d.down[key])
+		if gone, ok := d.unused[key]; ok {
+			e = e.or(d.timedOut(gone))
+		}
+	}
+	return e
+}
+
+// ofShares lets the connection of a TCPRoute or UDPRoute follow the Services that the route names. Conntrack does not
+// say which of them it has gone through, so it stays if one of them keeps the backend.
+func (all *Drains) ofShares(c Connection) (e Ending) {
+	var keeping []ServiceShare
+	for _, share := range all.seen.Service(c.Service).Shares[c.PortName] {
+		switch own := all.known(share.Service, c.BackendKey); {
+		case share.Target == nil:
+		case own.Reason == "":
+			keeping = append(keeping, share)
+		case own.At.After(e.At):
+			e = own
+		}
+	}
+	for i := 0; i < len(keeping) && e.Reason != ""; i++ {
+		for b := range keeping[i].Target.Backends(keeping[i].PortName, c.Protocol) {
+			if b.Addr == c.Backend {
+				return Ending{}
+			}
+		}
+	}
+	return e
+}
+
+// Draining counts the backends whose drain timeout is running.
+func (all *Drains) Draining() (n int) {
+	for _, d := range all.services {
+		n += len(d.unused)
+	}
+	return n
+}

@@ -1,0 +1,209 @@
+package model
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// drainWorld has one Service, whose backends a, b and c run on nodes of the same names. Its own node is c.
+type drainWorld struct {
+	base, view *Snapshot
+	service    Service
+	peers      []Peer
+	drains     *Drains
+	held       bool
+}
+
+func drainBackend(name string) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, name[0]}), 5432)
+}
+
+func newDrainWorld() *drainWorld {
+	w := &drainWorld{base: Empty(), view: Empty(), drains: NewDrains(false), service: Service{
+		Name: ServiceName{"shop", "db"}, Frontends: []Frontend{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Protocol: TCP}},
+		Slices: []*BackendSlice{{}}}}
+	for _, node := range []string{"a", "b", "c"} {
+		w.do(node + ":Ready")
+	}
+	return w
+}
+
+// do makes one change: NAME=STATE of a backend, NAME:STATE of a Node, NAME~STATE of its heartbeats, or a setting.
+func (w *drainWorld) do(word string) {
+	name, state := word[:1], word[2:]
+	switch timeout, err := time.ParseDuration(word); {
+	case err == nil:
+		w.service.DrainTimeout = &timeout
+	case word == "unannotated":
+		w.service.DrainTimeout = nil
+	case word == "local":
+		w.service.InternalTrafficPolicy = Local
+	case word == "restart", word == "keep":
+		w.drains = NewDrains(word == "keep")
+	case word == "held", word == "programmed":
+		w.held = word == "held"
+	case word[1:] == ":deleted":
+		w.base = w.base.With(func(e *Edit) { e.DeleteNode(name) })
+		w.peers = slices.DeleteFunc(slices.Clone(w.peers), func(p Peer) bool { return p.NodeName == name })
+	case word[1] == ':':
+		w.base = w.base.With(func(e *Edit) { e.SetNode(&Node{Name: name, Unknown: state == "Unknown"}) })
+	case word[1] == '~':
+		states := map[string]PeerState{"silent": PeerSilent, "stopped": PeerStopped, "cut": PeerCutOff}
+		w.peers = append(slices.DeleteFunc(slices.Clone(w.peers), func(p Peer) bool { return p.NodeName == name }),
+			Peer{NodeName: name, State: states[state]})
+	case word[1] == '=':
+		b := Backend{Addr: drainBackend(name), Protocol: TCP, NodeName: name, Hints: &Hints{Nodes: []string{name}},
+			Ready: state == "ready" || state == "reused", Serving: state != "unready", Terminating: state == "terminating"}
+		all := slices.DeleteFunc(slices.Clone(w.service.Slices[0].Backends), func(o Backend) bool { return o.Addr == b.Addr })
+		if state == "reused" {
+			b.NodeName = "b"
+		}
+		if state != "removed" {
+			all = append(all, b)
+		}
+		w.service.Slices = []*BackendSlice{{Backends: all}}
+	default:
+		panic("unknown change " + word)
+	}
+}
+
+// play makes the changes "SECOND CHANGE..., SECOND CHANGE...", and sweeps whenever Next says so. It returns which of
+// the connections to the first backends have ended, and the number of sweeps.
+func (w *drainWorld) play(script string, through ServiceName) (ended string, sweeps int) {
+	var open []Backend
+	steps := strings.Split(script, ", ")
+	for second := range 200 {
+		now := time.Unix(int64(second), 0)
+		if len(steps) > 0 && strings.HasPrefix(steps[0], fmt.Sprint(second, " ")) {
+			for _, word := range strings.Fields(steps[0])[1:] {
+				w.do(word)
+			}
+			steps = steps[1:]
+			w.publish(now)
+		}
+		if second == 0 {
+			open = slices.Clone(w.service.Slices[0].Backends)
+		}
+		now = now.Add(time.Millisecond)
+		if next := w.drains.Next(); next.IsZero() || next.After(now) {
+			continue
+		}
+		due := w.drains.Due(now, func(ServiceName) bool { return w.held })
+		sweeps += min(len(due), 1)
+		open = slices.DeleteFunc(open, func(b Backend) bool {
+			e := w.drains.Ending(Connection{Service: through, BackendKey: b.Key()})
+			if due[through] == nil || !e.Due(now) {
+				return false
+			}
+			ended += fmt.Sprintf(" %s at %d: %s", b.NodeName, second, e.Reason)
+			return true
+		})
+		w.drains.Swept(due, now)
+	}
+	return strings.TrimSpace(ended), sweeps
+}
+
+// publish adds the Gateways of two TCPRoutes. The second one also names a Service that always has backend a.
+func (w *drainWorld) publish(now time.Time) {
+	s := w.service
+	other := &Service{Name: ServiceName{"shop", "other"}, Slices: []*BackendSlice{{Backends: []Backend{
+		{Addr: drainBackend("a"), Protocol: TCP, Ready: true, Serving: true}}}}}
+	shares := []ServiceShare{{Share: Share{Service: s.Name}, Target: &s}, {Share: Share{Service: other.Name}, Target: other}}
+	w.base = w.base.With(func(e *Edit) {
+		e.SetService(&s)
+		e.SetService(other)
+		e.SetService(&Service{Name: ServiceName{"gateways", "one"}, Shares: map[string][]ServiceShare{"": shares[:1]}})
+		e.SetService(&Service{Name: ServiceName{"gateways", "both"}, Shares: map[string][]ServiceShare{"": shares}})
+	})
+	w.view = w.base.WithPeers(w.peers).WithSilent(SilentNodes("c", w.peers), w.view)
+	w.drains.Update(w.view.On(&Node{Name: "c"}), now)
+}
+
+func TestConnectionsEndWhenTwoWitnessesAgree(t *testing.T) {
+	for _, c := range []struct{ name, script, at string }{
+		{"the API is the later witness", "10 a~silent, 60 a:Unknown a=unready", "60"},
+		{"the heartbeats are the later one", "10 a~silent, 16 a:Unknown a=unready", "40"},
+		{"the endpoint is last", "10 a~silent, 60 a:Unknown, 65 a=unready", "65"},
+		{"the label has moved meanwhile", "10 a~silent, 25 a=removed, 60 a:Unknown", "60"},
+		{"a heartbeat restarts the timer", "10 a~silent a:Unknown a=unready, 39 a~fit, 41 a~silent", "71"},
+		{"so does a restart", "10 a~silent a:Unknown a=unready, 30 restart", "60"},
+		{"a silent Node is deleted", "10 a~silent, 16 a:Unknown a=unready, 20 a:deleted", "20"},
+		{"one without heartbeats is deleted", "60 a:Unknown a=unready, 70 a=removed, 150 a:deleted", "150"},
+
+		{"no heartbeats", "60 a:Unknown a=unready", ""},
+		{"a dead kubelet", "1 a~fit, 60 a:Unknown a=unready, 150 a:deleted", ""},
+		{"a dead kubelet and a dead agent", "10 a~stopped, 60 a:Unknown a=unready, 150 a:deleted", ""},
+		{"an outage of the API", "10 a~silent", ""},
+		{"Ready=False", "10 a~silent a:NotReady a=unready, 150 a:deleted", ""},
+		{"a link is down for 15 s", "10 a~silent, 16 a:Unknown a=unready, 25 a~fit, 50 a:Ready a=ready", ""},
+		{"this node is cut off", "10 a~silent b~silent c~cut, 60 a:Unknown a=unready", ""},
+		{"this Node is deleted", "60 c:Unknown c=unready, 70 c:deleted", ""},
+		{"a failed probe and a rollout", "10 a=unready b=terminating, 20 a=removed b=removed", ""},
+		{"the endpoint serves", "10 a~silent, 60 a:Unknown", ""},
+		{"another pod has the address", "10 a~silent, 20 a=removed, 30 a=reused, 60 a:Unknown", ""},
+		{"it is turned off", "1 keep, 10 a~silent, 60 a:Unknown a=unready, 70 a:deleted", ""},
+	} {
+		want, wantSweeps := "a at "+c.at+": dead_node", 1
+		if c.at == "" {
+			want, wantSweeps = "", 0
+		}
+		w := newDrainWorld()
+		if got, sweeps := w.play("0 a=ready b=ready c=ready, "+c.script, w.service.Name); got != want || sweeps != wantSweeps {
+			t.Errorf("%s: ended %q in %d sweeps, want %q in %d", c.name, got, sweeps, want, wantSweeps)
+		}
+	}
+}
+
+func TestTheDrainTimeout(t *testing.T) {
+	for _, c := range []struct{ name, script, want string }{
+		{"removed", "0 0s a=ready, 10 a=removed b=ready", "a at 10"},
+		{"removed without a successor", "0 5s a=ready, 10 a=removed", "a at 15"},
+		{"unready", "0 5s a=ready b=ready, 10 a=unready", "a at 15"},
+		{"terminating, and then removed", "0 5s a=ready b=ready, 10 a=terminating, 13 a=removed", "a at 15"},
+		{"silent", "0 0s a=ready b=ready, 10 a~silent", "a at 10"},
+		{"terminating, until another is ready", "0 5s a=ready, 10 a=terminating, 50 b=ready", "a at 55"},
+		{"it returns and leaves again", "0 5s a=ready, 10 a=unready, 14 a=ready, 16 a=unready", "a at 21"},
+		{"each has its own timer", "0 9s a=ready b=ready, 10 a=removed, 15 b=removed, 22 b=ready", "a at 19"},
+		{"a restart restarts the timer", "0 20s a=ready, 30 a=removed, 45 restart", "a at 65"},
+		{"the annotation comes later", "0 a=ready, 10 a=removed, 50 5s", "a at 55"},
+		{"a shorter value", "0 1m a=ready, 10 a=removed, 65 0s", "a at 65"},
+		{"a longer value", "0 5s a=ready, 10 a=removed, 12 1m", "a at 70"},
+		{"the new backends come first", "0 0s a=ready, 10 a=removed b=ready held, 20 programmed", "a at 20"},
+
+		{"it returns in time", "0 5s a=ready, 10 a=removed, 14 a=ready", ""},
+		{"the sole one is silent", "0 0s a=ready, 10 a~silent", ""},
+		{"topology", "0 0s a=ready, 10 c=ready", ""},
+		{"policy Local", "0 0s a=ready c=ready, 10 local, 20 c=terminating", ""},
+		{"the annotation is removed", "0 5s a=ready, 10 a=removed, 12 unannotated", ""},
+	} {
+		w := newDrainWorld()
+		if got, _ := w.play(c.script, w.service.Name); strings.TrimSuffix(got, ": drain_timeout") != c.want {
+			t.Errorf("%s: ended %q, want %q", c.name, got, c.want)
+		}
+		if n := w.drains.Draining(); n > 0 || !w.drains.Next().IsZero() {
+			t.Errorf("%s: %d backends are left, and a timer for %s", c.name, n, w.drains.Next())
+		}
+	}
+}
+
+func TestOnlyConnectionsThroughTheServiceEnd(t *testing.T) {
+	for through, want := range map[ServiceName]string{
+		{"shop", "other"}: "", {"gateways", "one"}: "a at 15: drain_timeout", {"gateways", "both"}: "",
+	} {
+		if got, _ := newDrainWorld().play("0 5s a=ready b=ready, 10 a=removed", through); got != want {
+			t.Errorf("through %s: ended %q, want %q", through, got, want)
+		}
+	}
+}
+
+func TestAnOrdinaryServiceLeavesNoDrainState(t *testing.T) {
+	w := newDrainWorld()
+	w.play("0 a=ready b=unready, 5 a~silent, 6 a=removed b=removed, 9 a~fit", w.service.Name)
+	if len(w.drains.services)+len(w.drains.nodes) > 0 {
+		t.Errorf("left: %v %v", w.drains.services, w.drains.nodes)
+	}
+}

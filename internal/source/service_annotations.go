@@ -1,0 +1,37 @@
+package source
+
+import (
+	"strings"
+	"time"
+
+	"minato/internal/model"
+)
+
+// ignoreAnnotation reports that the Service works as without one of minato's annotations. why has the reason.
+func (w *warnings) ignoreAnnotation(key string, why model.Finding) {
+	why.Text = "annotation " + key + " is ignored: " + why.Text
+	w.add(why.CausedBy(model.KindAnnotation, model.ObjectName{Name: key}))
+}
+
+// drainTimeout returns nil if the annotation is missing or unusable.
+func drainTimeout(s *model.Service, annotations map[string]string, w *warnings) *time.Duration {
+	text, given := annotations[model.DrainAnnotation]
+	if !given {
+		return nil
+	}
+	var why model.Finding
+	switch timeout, err := time.ParseDuration(strings.TrimSpace(text)); {
+	case err != nil || timeout < 0:
+		why = model.ValueInvalid.Findingf("%.40q is not a duration of zero or more", text).
+			Fixf("write a number with a unit, such as 0s, 30s or 5m")
+	case s.Headless, s.Type == model.TypeExternalName:
+		why = model.SettingIgnored.With("the Service has no ClusterIP, so its clients connect to the backends directly",
+			"let them use a Service with a ClusterIP, and annotate that one")
+	case !s.Proxied:
+		why = model.SettingIgnored.Findingf("minato does not proxy this Service")
+	default:
+		return &timeout
+	}
+	w.ignoreAnnotation(model.DrainAnnotation, why)
+	return nil
+}

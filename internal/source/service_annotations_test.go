@@ -1,0 +1,31 @@
+package source
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/model"
+)
+
+func TestTheDrainTimeoutWorksOrIsReported(t *testing.T) {
+	for _, c := range []struct{ value, clusterIP, timeout, finding string }{
+		{"0s", "10.96.0.1", "0s", ""},
+		{"0", "10.96.0.1", "0s", ""},
+		{" 1m30s\r\n", "10.96.0.1", "1m30s", ""},
+		{"30", "10.96.0.1", "<nil>", `"30" is not a duration of zero or more; write a number with a unit`},
+		{"-1s", "10.96.0.1", "<nil>", `"-1s" is not a duration`},
+		{"", "10.96.0.1", "<nil>", `"" is not a duration`},
+		{"0s", "None", "<nil>", "minato.io/drain-timeout is ignored: the Service has no ClusterIP"},
+	} {
+		o := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: c.clusterIP}}
+		o.Annotations = map[string]string{model.DrainAnnotation: c.value}
+		s := Service(o)
+		found := strings.Join(s.Findings.Texts(), "\n")
+		if fmt.Sprint(s.DrainTimeout) != c.timeout || !strings.Contains(found, c.finding) || c.finding == "" && found != "" {
+			t.Errorf("%+v: got %v and %q", c, s.DrainTimeout, found)
+		}
+	}
+}
