@@ -80,7 +80,7 @@ spec:
             drop: [ALL]
             add:
             - NET_ADMIN # rules of nftables, and connections that are tracked
-            - NET_RAW # ARP and NDP for the addresses of load balancers
+            - NET_RAW # ARP and NDP for the addresses of load balancers, and TCP resets
             - NET_BIND_SERVICE # ports 80 and 443 of Ingress
         volumeMounts:
         - {name: config, mountPath: /etc/minato-agent, readOnly: true}

@@ -198,6 +198,8 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 	conntrackFlags(fs, cfg.Proxy.Conntrack)
 	fs.BoolVar(&cfg.Proxy.Localhost, "localhost-nodeports", false,
 		"also serve NodePorts over TCP and UDP at 127.0.0.1 and ::1")
+	fs.BoolVar(&cfg.KeepDeadConnections, "keep-dead-connections", false,
+		"do not reset the connections to pods on a dead node")
 	fs.Func("affinity-clients",
 		"`number` of clients that session affinity remembers for each IP family; default: 262144",
 		func(s string) (err error) {

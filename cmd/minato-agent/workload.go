@@ -57,7 +57,8 @@ var (
 		"dns":        slices.Concat(allPods, []string{"dns-clients", "state-dir", "claim-queries", "dns-watch-pods"}),
 		"ingress": slices.Concat(allPods, onlyIngressPods, []string{"take-over-class", "take-over-configmap", "share-hosts",
 			"ssl-passthrough", "default-ssl-certificate", "access-log", "trusted-proxies", "proxy-protocol", "http-engine",
-			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name", "load-balancer-class"}),
+			"gateway-api", "take-over-flag", "take-over-default", "disable-svc-external-name", "load-balancer-class",
+			"keep-dead-connections"}),
 	}
 )
 
@@ -123,7 +124,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 			i.Service.Name += "-" + i.Class
 		}
 	}
-	pod.Ingress = &i
+	pod.Ingress, pod.KeepDeadConnections = &i, cfg.KeepDeadConnections
 	return pod, nil
 }
 

@@ -91,6 +91,7 @@ func TestEveryFlagThatIsRememberedCanBeNamed(t *testing.T) {
 	args := strings.Fields(`--node=a=172.31.0.5,fd00:172:30::5 --ip-family=dual --node-cidr=172.31.0.0/24
 		--pod-cidr=10.245.0.0/16 --service-cidr=10.112.0.0/12 --lb-range=172.31.0.100-172.31.0.110 --cluster-domain=lab
 		--api-port=7443 --upstream-dns=192.0.2.53 --nodeport-addresses=172.31.0.0/24 --refuse-external-ips
+		--keep-dead-connections
 		--take-over-class=nginx --share-hosts --ssl-passthrough --default-ssl-certificate=a/b --access-log=json
 		--trusted-proxies=192.0.2.0/24 --proxy-protocol=198.51.100.0/24 --lan-access --registry-port=5001
 		--publish --lan-zone=home.arpa

@@ -65,6 +65,7 @@ func flagsOf(c instance.Config) (flags []string) {
 	add("upstream-dns", commaList(c.UpstreamDNS))
 	add("nodeport-addresses", commaList(c.NodePorts))
 	add("refuse-external-ips", fmt.Sprint(c.NoExternalIPs))
+	add("keep-dead-connections", fmt.Sprint(c.KeepDeadConnections))
 	add("take-over-class", c.TakeOverClass)
 	add("take-over-configmap", c.TakeOverConfigMap)
 	for line := range strings.SplitSeq(c.TakeOverFlags, "\n") {

@@ -172,6 +172,8 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"a flag of the replaced Ingress controller, as [CLASS:]--FLAG=VALUE; can be repeated")
 	fl.Var(client.RepeatedValue("stringArray", f.cfg.AddTakeOverDefault), "take-over-default",
 		"default for a key that the replaced controller's ConfigMap does not set, as [CLASS:]KEY=VALUE; can be repeated")
+	fl.BoolVar(&f.cfg.KeepDeadConnections, "keep-dead-connections", false,
+		"do not reset the connections to pods on a dead node")
 	fl.BoolVar(&f.cfg.ShareHosts, "share-hosts", false,
 		"let Ingresses of several namespaces use the same host; otherwise it belongs to the namespace of the oldest one")
 	fl.BoolVar(&f.cfg.NoExternalNames, "disable-svc-external-name", false,
@@ -289,6 +291,7 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("upstream-dns"), &want.UpstreamDNS, f.cfg.UpstreamDNS)
 	set(given("nodeport-addresses"), &want.NodePorts, f.cfg.NodePorts)
 	set(given("refuse-external-ips"), &want.NoExternalIPs, f.cfg.NoExternalIPs)
+	set(given("keep-dead-connections"), &want.KeepDeadConnections, f.cfg.KeepDeadConnections)
 	set(given("take-over-class"), &want.TakeOverClass, f.cfg.TakeOverClass)
 	set(given("take-over-configmap"), &want.TakeOverConfigMap, f.cfg.TakeOverConfigMap)
 	set(given("take-over-flag"), &want.TakeOverFlags, f.cfg.TakeOverFlags)

@@ -163,8 +163,12 @@ func (n *Node) Held(f explain.Frontend, client netip.Addr) (explain.Held, error)
 		}
 	}
 	answer, pin, found, err := n.proxy.Read(key, client)
-	return explain.Held{Held: heldBy(answer, found), Pin: explain.Pin{Backend: pin.Endpoint, Left: pin.Left},
-		Counted: explain.Counted(answer.Connections), Node: self}, err
+	held := explain.Held{Held: heldBy(answer, found), Pin: explain.Pin{Backend: pin.Endpoint, Left: pin.Left},
+		Counted: explain.Counted(answer.Connections), Node: self}
+	if err == nil {
+		held.Old, err = n.drainer.OldBackends(f.Service)
+	}
+	return held, err
 }
 
 func heldBy(a kernel.Answer, found bool) nftables.Held {
@@ -292,5 +296,5 @@ func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.
 
 func tracked(f nfnl.Flow) flows.Tracked {
 	return flows.Tracked{Protocol: model.Protocol(f.Protocol), Client: f.Src, To: f.Dst, Backend: f.ReplySrc,
-		SeenAs: f.ReplyDst, State: f.State, LeftSeconds: int(f.Left / time.Second)}
+		SeenAs: f.ReplyDst, State: f.State, LeftSeconds: int(f.Left / time.Second), Closed: nfnl.Closed(f.State)}
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"minato/internal/apply"
+	"minato/internal/apply/drainer"
 	"minato/internal/apply/status"
 	"minato/internal/dataplane/conntrack"
 	"minato/internal/dataplane/firewall"
@@ -67,6 +68,8 @@ type Config struct {
 	HealthPort       uint16 // 0: model.HealthPort
 	// Ready says why /readyz must fail although a snapshot is applied. It may be nil.
 	Ready func() error
+
+	KeepDeadConnections bool // see model.NewDrains
 
 	Proxy        *Proxy
 	DNS          *DNS
@@ -130,6 +133,7 @@ type Node struct {
 	muted      atomic.Bool
 
 	proxy    *kernel.Applier
+	drainer  *drainer.Drainer
 	loopback *localhost.Server
 	speakers []*lan.Speaker
 	bgp      *bgp.Speaker
@@ -199,6 +203,10 @@ func (n *Node) connect() error {
 		}
 		n.close, publishers = append(n.close, openings.Close), append(publishers, openings)
 		n.run("firewall", openings.Run)
+	}
+	if cfg.Proxy != nil || cfg.Ingress != nil {
+		n.openDrainer()
+		publishers, metrics = append(publishers, n.drainer), append(metrics, n.drainer)
 	}
 	healthAddrs := cfg.Node.Addrs
 	if cfg.HealthAtAllAddrs {

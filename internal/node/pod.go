@@ -57,8 +57,9 @@ func NewPod(cfg Config) (*Pod, error) {
 		if err := n.openIngress(); err != nil {
 			return nil, err
 		}
-		publishers = []apply.Publisher{n.ingress}
-		metrics.MustRegister(n.ingress)
+		n.openDrainer()
+		publishers = []apply.Publisher{n.ingress, n.drainer}
+		metrics.MustRegister(n.ingress, n.drainer)
 	}
 	p.metrics = promhttp.HandlerFor(metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	n.serve("probes and metrics", p.serveHTTP)

@@ -5,6 +5,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/filter"
+	"minato/internal/proxy/upstream"
 	"minato/internal/route"
 )
 
@@ -13,6 +14,9 @@ func (s *Server) Name() string { return "ingress" }
 
 // Plan is what the proxy does now.
 func (s *Server) Plan() *route.Plan { return s.routes.Load().Plan }
+
+// Backends returns the open connections to backends.
+func (s *Server) Backends() *upstream.Sockets { return &s.chain.Names.Dialer.Sockets }
 
 // Withdraw stops sending requests to routes and backends that next does not have.
 func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {

@@ -16,7 +16,8 @@ import (
 
 // newStreams returns the server for the ports of tcp-services and udp-services.
 func newStreams(s *Server) *stream.Server {
-	return stream.New(stream.Config{Netns: s.cfg.Netns, Sockets: s.cfg.Sockets, Addrs: s.cfg.Addrs, Dial: s.cfg.Dial,
+	return stream.New(stream.Config{Netns: s.cfg.Netns, Sockets: s.cfg.Sockets, Addrs: s.cfg.Addrs,
+		Dial:    s.chain.Names.Dialer.DialBackend,
 		Connect: s.cfg.Timeouts.Connect, Admit: s.admitsStream, ReadProxyHeader: readStreamHeader,
 		External: s.chain.Names.External, Budget: s.cfg.Budget, OnChange: s.cfg.OnChange, Log: s.cfg.Log,
 		Target: func(to *route.Stream) uint16 {

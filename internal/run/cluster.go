@@ -188,6 +188,8 @@ func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswrite
 	proxyChanged func()) node.Config {
 	c := node.Config{
 		Node: n.Node, Source: n.View, Board: u.board, Sockets: u.sockets, Log: u.opt.Log.With("node", n.Name),
+		KeepDeadConnections: u.cfg.KeepDeadConnections,
+
 		Warn:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
 		Except:  map[model.ServiceName]bool{model.DNSService: true},
 		Metrics: []prometheus.Collector{u.limits, u.policies.Collector(n.Name)},

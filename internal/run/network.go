@@ -13,6 +13,7 @@ import (
 	"minato/internal/cluster/nodes"
 	"minato/internal/dataplane/nftables/kernel"
 	policykernel "minato/internal/dataplane/policy/kernel"
+	"minato/internal/dataplane/reset"
 	"minato/internal/dns"
 	"minato/internal/dns/listen"
 	"minato/internal/model"
@@ -181,7 +182,7 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 	}
 	if cfg.Host {
 		c.DataPath = nodes.DataPath{Addrs: cfg.DNSAddrs(),
-			Tables: append([]string{kernel.DefaultTable, listen.RedirectTable}, policykernel.Tables()...)}
+			Tables: append([]string{kernel.DefaultTable, listen.RedirectTable, reset.Table}, policykernel.Tables()...)}
 	}
 	for i, n := range cfg.Nodes {
 		c.Nodes = append(c.Nodes, nodes.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: cfg.NodePodCIDRs(i), Host: cfg.Host})

@@ -95,7 +95,7 @@ spec:
             drop: [ALL]
             add:
             - NET_ADMIN # rules of nftables, and connections that are tracked
-            - NET_RAW # ARP and NDP for the addresses of load balancers
+            - NET_RAW # ARP and NDP for the addresses of load balancers, and TCP resets
             {{- if has "ingress" .Values.agent.components }}
             - NET_BIND_SERVICE # ports 80 and 443 of Ingress
             {{- end }}

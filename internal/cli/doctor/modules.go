@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -10,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/dataplane/nftables/rules"
+	"minato/internal/dataplane/reset"
+	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 	"minato/internal/sys/xtables"
 )
@@ -104,5 +107,13 @@ func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
 	if noFib {
 		name += ", without fib"
 	}
-	return append(tried, Feature{Name: name, Err: c.Commit(b)})
+	return append(tried, Feature{Name: name, Err: c.Commit(b)}, tryResets(c, families))
+}
+
+func tryResets(c *nfnl.Conn, families []*rules.Family) Feature {
+	b := nfnl.NewBatch()
+	for _, f := range families {
+		reset.Install(b, f.ID)
+	}
+	return Feature{Name: "TCP resets", Without: reset.Without, Err: cmp.Or(c.Commit(b), reset.CanProbe(netns.NS{}))}
 }

@@ -22,6 +22,8 @@
 // And a flow stays established for up to five minutes if its reset has crossed a packet of the other end. A new
 // connection from the same port follows it. Run deletes such flows when their endpoint has terminated.
 //
+// Package reset ends open connections; this package only lists them for it.
+//
 // The package also sets the conntrack limits of the node. It does not know tables and rules.
 package conntrack
 
@@ -285,10 +287,22 @@ func (c *Cleaner) delete(admitted map[destination]admission, has func(nftables.K
 	return true
 }
 
-// deleteFlows deletes the stale flows to some destinations. It lists conntrack once for each protocol and IP family,
-// however many destinations there are. has reports the frontends that go before a NodePort with the same port.
+// deleteFlows deletes the stale ones of the flows that findFlows finds.
 func deleteFlows[V any](c *Cleaner, t Table, to map[destination]V, has func(nftables.Key) bool,
 	stale func(V, nfnl.Flow) bool) (n int, err error) {
+	var found []nfnl.Flow
+	err = findFlows(c.netns, t, to, has, func(v V, f nfnl.Flow) {
+		if stale(v, f) {
+			found = append(found, f)
+		}
+	})
+	return len(found), errors.Join(err, c.deleteAll(t, found))
+}
+
+// findFlows calls yield for the flows to some destinations. It lists conntrack once for each protocol and IP family,
+// however many destinations there are. has reports the frontends that go before a NodePort with the same port.
+func findFlows[V any](ns netns.NS, t Table, to map[destination]V, has func(nftables.Key) bool,
+	yield func(V, nfnl.Flow)) error {
 	type kind struct {
 		Family   nfnl.Family
 		protocol model.Protocol
@@ -297,8 +311,8 @@ func deleteFlows[V any](c *Cleaner, t Table, to map[destination]V, has func(nfta
 	for d := range to {
 		kinds[kind{nfnl.FamilyOf(d.addr.Addr()), d.protocol}] = true
 	}
-	machine := machine{c.netns, map[netip.Addr]bool{}}
-	var found []nfnl.Flow
+	machine := machine{ns, map[netip.Addr]bool{}}
+	shadowed := map[nftables.Key]bool{} // has may take a lock
 	var errs []error
 	for k := range kinds {
 		errs = append(errs, t.Flows(k.Family, uint8(k.protocol), func(f nfnl.Flow) {
@@ -306,14 +320,17 @@ func deleteFlows[V any](c *Cleaner, t Table, to map[destination]V, has func(nfta
 			if !ok {
 				key := nftables.Key{Addr: f.Dst.Addr(), Protocol: k.protocol, Port: f.Dst.Port()}
 				v, ok = to[destination{k.protocol, netip.AddrPortFrom(key.AtAllAddrs().Addr, key.Port)}]
-				ok = ok && !has(key) && machine.has(key.Addr)
+				if _, asked := shadowed[key]; ok && !asked {
+					shadowed[key] = has(key)
+				}
+				ok = ok && !shadowed[key] && machine.has(key.Addr)
 			}
-			if ok && stale(v, f) {
-				found = append(found, f)
+			if ok {
+				yield(v, f)
 			}
 		}))
 	}
-	return len(found), errors.Join(append(errs, c.deleteAll(t, found))...)
+	return errors.Join(errs...)
 }
 
 func (c *Cleaner) deleteAll(t Table, flows []nfnl.Flow) error {

@@ -248,7 +248,7 @@ type backendPort struct {
 
 func (t *tally) add(f flows.Flow) {
 	denied := f.State == flows.Denied
-	if t.missed = t.missed || f.Event == printer.EventMissed; f.Service == "" && !denied {
+	if t.missed = t.missed || f.Event == printer.EventMissed; f.Service == "" && !denied || f.State == flows.Ended {
 		return
 	}
 	key := linkKey{to: serviceRef(explain.ObjectName(f.Service)), port: f.Frontend.Port(), protocol: f.Protocol}

@@ -83,6 +83,7 @@ func (Unseen) Podless(string) []model.Pod                                   { re
 
 // Frontend is the key by which a node's dataplane looks up a connection.
 type Frontend struct {
+	Service  model.ServiceName
 	Scope    model.Scope
 	Addr     netip.AddrPort
 	Protocol model.Protocol
@@ -94,7 +95,8 @@ type Held struct {
 	nftables.Held
 	Pin     Pin // its Backend is invalid if there is no affinity
 	Counted Counted
-	Node    *model.Node // as its agent in a cluster sees it, with the settings of the proxy; nil in `minato up`
+	Old     []model.OldBackend `json:",omitempty"` // of the whole Service
+	Node    *model.Node        // as its agent in a cluster sees it, with the settings of the proxy; nil in `minato up`
 }
 
 // Counted holds the kernel's counts of new connections to the port of the Service with the same policy.

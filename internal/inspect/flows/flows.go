@@ -8,10 +8,12 @@
 package flows
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"minato/internal/model"
 )
@@ -24,7 +26,12 @@ type Tracked struct {
 	SeenAs      netip.AddrPort // the client, as the backend sees it
 	State       string
 	LeftSeconds int
+	Closed      bool         // by its own ends
+	Ending      model.Ending // only in the state Ended
 }
+
+// Ended is the state of a connection that minato has ended. The kernel no longer tracks it.
+const Ended = "ended"
 
 // Flow is a connection to a Service. Its JSON is the output of `minato flows -o json`.
 type Flow struct {
@@ -43,6 +50,10 @@ type Flow struct {
 	State       string         `json:"state"`
 	LeftSeconds int            `json:"leftSeconds"` // until the kernel forgets the connection, if no more packets come
 	Reason      string         `json:"reason"`
+
+	EndReason model.EndReason `json:"endReason,omitempty"` // why minato has ended it, or is about to
+
+	Connection model.Connection `json:"-"` // as far as model.Drains needs it
 
 	// These are set if NetworkPolicies deny the connection; see OfDenial.
 	Direction string   `json:"direction,omitempty"`
@@ -142,7 +153,19 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 		flow.BackendPod, flow.BackendNode = b.Target, b.NodeName
 	}
 	flow.Reason = x.reason(f, n, scope, t)
+	flow.Connection = model.Connection{Service: f.service.Name, PortName: f.PortName,
+		BackendKey: model.BackendKey{Backend: t.Backend, Protocol: t.Protocol}}
 	return flow, true
+}
+
+// SetEnding adds that minato has ended the connection, or when it will.
+func (f *Flow) SetEnding(e model.Ending, now time.Time) {
+	f.EndReason, f.BackendPod = e.Reason, cmp.Or(e.Pod, f.BackendPod)
+	if f.State == Ended {
+		f.Reason = fmt.Sprintf("minato ended it %s ago %s", now.Sub(e.At).Round(time.Second), e.Reason.Because())
+	} else {
+		f.Reason += fmt.Sprintf("; minato ends it in %s %s", max(0, e.At.Sub(now)).Round(time.Second), e.Reason.Because())
+	}
 }
 
 // reason says why the connection goes to its backend.

@@ -162,6 +162,7 @@ func (n *nodeReader) Held(node string, f explain.Frontend, client netip.Addr) (h
 		return held, explain.ErrUnseen
 	}
 	v := parameters(f.Addr, f.Protocol)
+	v.Set("service", f.Service.String())
 	v.Set("scope", f.Scope.String())
 	v.Set("nodePort", fmt.Sprint(f.NodePort))
 	if client.IsValid() {

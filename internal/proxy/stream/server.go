@@ -2,7 +2,7 @@
 // reads nothing but the PROXY protocol.
 //
 // A socket stays open as long as its class has the port. Each new connection takes the newest route.Stream, and open
-// ones go on whatever changes.
+// ones go on until model.Drains ends them.
 //
 //	server.go  opens and closes the ports, and chooses backends
 //	tcp.go     forwards connections
@@ -36,7 +36,7 @@ type Config struct {
 	Sockets *handover.Set
 	Addrs   []netip.Addr
 	Budget  *connlimit.Budget
-	Dial    func(ctx context.Context, network, address string) (net.Conn, error)
+	Dial    func(context.Context, model.ServiceName, model.BackendKey) (net.Conn, error)
 	Connect time.Duration // how long a backend may take to accept a connection
 	// Target returns the port to listen at; 0 if there is none.
 	Target func(*route.Stream) uint16
@@ -241,7 +241,8 @@ func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
 		}
 		var c net.Conn
 		ctx, cancel := context.WithTimeout(s.life, s.cfg.Connect)
-		c, err = s.cfg.Dial(ctx, stream.Protocol.String(), all[(first+uint32(n))%uint32(len(all))].String())
+		to := model.BackendKey{Backend: all[(first+uint32(n))%uint32(len(all))], Protocol: stream.Protocol}
+		c, err = s.cfg.Dial(ctx, stream.Service, to)
 		if cancel(); err == nil {
 			return c, nil
 		}

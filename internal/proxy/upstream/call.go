@@ -56,7 +56,7 @@ type Stream struct {
 // Connect returns a connection to one of the pool's backends.
 func (c *Call) Connect(ctx context.Context, p *Pool, how Stream) (conn net.Conn, err error) {
 	err = c.try(p, func(e *Endpoint) (again bool, err error) {
-		conn, err = p.dialer.dialStream(ctx, e.Addr, p.Upstream, how)
+		conn, err = p.dialer.dialStream(ctx, destination{p.service, e.Addr}, p.Upstream, how)
 		return ctx.Err() == nil, err
 	})
 	return conn, err
@@ -108,7 +108,7 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 		if last := p.last.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
 			// The rule was edited after the request had found it, so the request gets connections of its own.
 			own := newPool(p.dialer, p.Upstream)
-			own.server = p.server
+			own.server, own.service = p.server, p.service
 			own.update(last)
 			err = c.tryAfter(tried, own, attempt)
 			own.update(nil)

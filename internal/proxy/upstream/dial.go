@@ -36,20 +36,28 @@ type Dialer struct {
 	// Ejected is called after each failed probe, with the Route of the Call that has caused the first. It may be nil.
 	Ejected func(route *model.ObjectRef, p *Pool, backend netip.AddrPort, err error)
 
+	Sockets Sockets
+
 	cache  lookupCache
 	logins logins
 }
 
+// destination is a backend, with its Service if it has one.
+type destination struct {
+	service model.ServiceName
+	addr    netip.AddrPort
+}
+
 // transport returns the engine for one backend.
-func (d *Dialer) transport(addr netip.AddrPort, u model.Upstream) message.Transport {
+func (d *Dialer) transport(to destination, u model.Upstream) message.Transport {
 	if !u.Protocol.HTTP2() {
-		return d.client(addr, u, tlsConfig(u, "http/1.1"))
+		return d.client(to, u, tlsConfig(u, "http/1.1"))
 	}
 	older := u
 	if older.Protocol = model.HTTP; u.Protocol.TLS() {
 		older.Protocol = model.HTTPS
 	}
-	return upgrading{d.client(addr, u, tlsConfig(u, "h2")), d.transport(addr, older)}
+	return upgrading{d.client(to, u, tlsConfig(u, "h2")), d.transport(to, older)}
 }
 
 // upgrading speaks HTTP/2, but HTTP/1.1 for WebSockets, because HTTP/2 has no upgrades. Most servers know both.
@@ -67,8 +75,8 @@ func (t upgrading) CloseIdle() {
 	t.http1.CloseIdle()
 }
 
-func (d *Dialer) client(addr netip.AddrPort, u model.Upstream, secure *tls.Config) (t message.Transport) {
-	dial := func(ctx context.Context) (net.Conn, *wire.Backend, error) { return d.dial(ctx, t, addr, u, secure) }
+func (d *Dialer) client(to destination, u model.Upstream, secure *tls.Config) (t message.Transport) {
+	dial := func(ctx context.Context) (net.Conn, *wire.Backend, error) { return d.dial(ctx, t, to, u, secure) }
 	read, write := d.silence(u)
 	// A kept connection must not end by its silence, which could happen just when the next request is sent.
 	idle := min(maxIdleTime, min(read, write)*11/12)
@@ -84,9 +92,9 @@ func (d *Dialer) silence(u model.Upstream) (read, write time.Duration) {
 }
 
 // dial connects to a backend that may not be silent for long. secure is nil without TLS.
-func (d *Dialer) dial(ctx context.Context, owner message.Transport, addr netip.AddrPort, u model.Upstream,
+func (d *Dialer) dial(ctx context.Context, owner message.Transport, to destination, u model.Upstream,
 	secure *tls.Config) (net.Conn, *wire.Backend, error) {
-	c, err := d.connect(ctx, owner, addr, u)
+	c, err := d.connect(ctx, owner, to, u)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -99,15 +107,15 @@ func (d *Dialer) dial(ctx context.Context, owner message.Transport, addr netip.A
 	}
 	if err != nil {
 		c.Close()
-		return nil, nil, dialError(addr, err)
+		return nil, nil, dialError(to.addr, err)
 	}
 	traceConnection(ctx)
 	return top, socket, nil
 }
 
 // dialStream connects to a backend that gets a whole connection of a client.
-func (d *Dialer) dialStream(ctx context.Context, addr netip.AddrPort, u model.Upstream, how Stream) (net.Conn, error) {
-	c, err := d.connect(ctx, nil, addr, u)
+func (d *Dialer) dialStream(ctx context.Context, to destination, u model.Upstream, how Stream) (net.Conn, error) {
+	c, err := d.connect(ctx, nil, to, u)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +134,7 @@ func (d *Dialer) dialStream(ctx context.Context, addr netip.AddrPort, u model.Up
 	}
 	if err != nil {
 		c.Close()
-		return nil, dialError(addr, err)
+		return nil, dialError(to.addr, err)
 	}
 	return top, nil
 }
@@ -149,14 +157,16 @@ func (d *Dialer) askPostgres(ctx context.Context, c net.Conn, u model.Upstream) 
 	return postgres.Ask(c)
 }
 
-func (d *Dialer) connect(ctx context.Context, owner connlimit.Idler, addr netip.AddrPort,
+func (d *Dialer) connect(ctx context.Context, owner connlimit.Idler, to destination,
 	u model.Upstream) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
 	defer cancel()
 	defer context.AfterFunc(d.Life, cancel)()
-	c, err := d.Budget.Dial(owner, func() (net.Conn, error) { return d.Dial(ctx, "tcp", addr.String()) })
+	c, err := d.Budget.Dial(owner, func() (net.Conn, error) {
+		return d.DialBackend(ctx, to.service, model.BackendKey{Backend: to.addr, Protocol: model.TCP})
+	})
 	if err != nil {
-		return nil, dialError(addr, err)
+		return nil, dialError(to.addr, err)
 	}
 	return c, nil
 }

@@ -154,5 +154,5 @@ func (p *Pool) newEndpoint(key backendKey) *Endpoint {
 	if key.verified {
 		u.Trust = new(model.BackendTrust)
 	}
-	return newEndpoint(key, p.dialer.transport(key.Addr, u))
+	return newEndpoint(key, p.dialer.transport(destination{p.service, key.Addr}, u))
 }

@@ -41,7 +41,7 @@ func (e *Endpoint) inDoubt() bool { return e.health.Load() != healthy && e.inFli
 
 func (p *Pool) probe(e *Endpoint, route *model.ObjectRef) {
 	d := p.dialer
-	conn, err := d.connect(d.Life, nil, e.Addr, p.Upstream)
+	conn, err := d.connect(d.Life, nil, destination{addr: e.Addr}, p.Upstream)
 	switch {
 	case err == nil:
 		conn.Close()

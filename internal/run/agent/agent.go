@@ -34,6 +34,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/dataplane/firewall"
 	"minato/internal/dataplane/nftables/kernel"
+	"minato/internal/dataplane/reset"
 	"minato/internal/loadbalancer/announce/heartbeat"
 	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
@@ -78,6 +79,8 @@ type Config struct {
 	MetricsAddr netip.Addr // where /metrics answers
 	HealthPort  uint16     // 0: model.HealthPort
 	Log         *slog.Logger
+
+	KeepDeadConnections bool // see model.NewDrains
 
 	// LocalhostChosen and MetricsChosen keep kube-proxy's configuration from changing Proxy.Localhost and MetricsAddr.
 	LocalhostChosen, MetricsChosen bool
@@ -223,7 +226,7 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	c := node.Config{Node: self, Source: snapshots, Board: a.board, Sockets: a.sockets, Log: a.Log,
 		Metrics:      []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
 		MetricsAddrs: []netip.Addr{a.MetricsAddr}, Warn: a.warn, DNS: a.dns, HealthAtAllAddrs: true, Ready: a.state.err,
-		HealthPort: a.HealthPort}
+		HealthPort: a.HealthPort, KeepDeadConnections: a.KeepDeadConnections}
 	if a.heartbeat != nil {
 		c.Metrics = append(c.Metrics, a.heartbeat)
 	}
@@ -320,5 +323,6 @@ func Cleanup(ctx context.Context) error {
 		return err
 	}
 	defer dataplane.Close()
-	return errors.Join(dataplane.Remove(ctx), relay.Remove(netns.NS{}), firewall.Remove(ctx, netns.NS{}))
+	return errors.Join(reset.Remove(netns.NS{}, dataplane), dataplane.Remove(ctx), relay.Remove(netns.NS{}),
+		firewall.Remove(ctx, netns.NS{}))
 }

@@ -289,6 +289,8 @@ type Config struct {
 	LANZone string `json:"lanZone,omitempty"`
 	// NetworkPolicy is empty until the first start has seen whether the cluster has policies; see netpol.FirstMode.
 	NetworkPolicy netpol.Mode `json:"networkPolicy,omitempty"`
+	// KeepDeadConnections leaves the connections to pods on a dead node open.
+	KeepDeadConnections bool `json:"keepDeadConnections,omitempty"`
 }
 
 // StateVersion is the newest version of the state folder's format. It increases whenever older programs can no longer

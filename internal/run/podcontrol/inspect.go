@@ -52,6 +52,7 @@ func (s *Server) inspect(_ context.Context, what string, v url.Values, w io.Writ
 
 // parameters reads a frontend, and a client if there is one.
 func parameters(v url.Values) (f explain.Frontend, client netip.Addr, err error) {
+	f.Service = explain.ObjectName(v.Get("service"))
 	if v.Get("scope") == model.Inside.String() {
 		f.Scope = model.Inside
 	} else {

@@ -53,7 +53,8 @@ type Config struct {
 	MetricsAddrs []netip.Addr // see node.NewPod
 	Log          *slog.Logger
 
-	AgentNamespace string // has the Lease in which the agents list silent nodes
+	AgentNamespace      string // has the Lease in which the agents list silent nodes
+	KeepDeadConnections bool   // see model.NewDrains
 
 	DNS        *DNS
 	Ingress    *Ingress
@@ -135,7 +136,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	control := podcontrol.Start(w.Log)
 	w.OnClose(control.Stop)
 	c := node.Config{Node: model.Node{Addrs: addrs}, Source: w.followSilentNodes(), Board: w.api.Board, Sockets: sockets,
-		Log: w.Log, MetricsAddrs: w.MetricsAddrs,
+		Log: w.Log, MetricsAddrs: w.MetricsAddrs, KeepDeadConnections: w.KeepDeadConnections,
 		Metrics: []prometheus.Collector{limits, control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)}}
 	var kinds kube.Kinds
 	process := podcontrol.Process{Board: w.api.Board, Refusals: &servers.Refusals, Leading: &w.leading}

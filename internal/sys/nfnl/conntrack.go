@@ -65,14 +65,24 @@ const (
 	ctaFilterOrig    = 1
 	ctaFilterReply   = 2
 	ctFilterProtoNum = 1 << 3
+	ctFilterDstPort  = 1 << 5
 )
 
 // Flows calls yield for every flow of a protocol. The kernel walks through all flows of the namespace, but returns only
 // the matching ones. Before Linux 5.8 it returned all, so they are filtered here too. Flows that begin or end during
 // the call may be missed.
 func (c *Conn) Flows(f Family, protocol uint8, yield func(Flow)) error {
-	req := slices.Concat(nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol))),
-		nested(ctaFilter, attr(ctaFilterOrig, Number(ctFilterProtoNum)), attr(ctaFilterReply, Number(0))))
+	return c.flows(f, protocol, 0, nil, yield)
+}
+
+// FlowsToPort is Flows for the flows of TCP or UDP whose first packet went to a port.
+func (c *Conn) FlowsToPort(f Family, protocol uint8, port uint16, yield func(Flow)) error {
+	return c.flows(f, protocol, ctFilterDstPort, portOf(ctaProtoDstPort, netip.AddrPortFrom(netip.Addr{}, port)), yield)
+}
+
+func (c *Conn) flows(f Family, protocol uint8, filter uint32, ports attrs, yield func(Flow)) error {
+	req := slices.Concat(nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
+		nested(ctaFilter, attr(ctaFilterOrig, Number(ctFilterProtoNum|filter)), attr(ctaFilterReply, Number(0))))
 	err := c.request(conntrack|ctGet, unix.NLM_F_DUMP, f, req, func(b []byte) {
 		if flow := decodeFlow(f, b); flow.Protocol == protocol && Attr(b, ctaZone) == nil {
 			yield(flow)
@@ -163,6 +173,11 @@ const (
 	SYNSent     = "syn sent" // not answered yet
 	Established = "established"
 )
+
+// Closed reports whether both ends have closed a TCP flow with this state, or one has reset it.
+func Closed(state string) bool {
+	return state == "last ack" || state == "time wait" || state == "close"
+}
 
 // The states of flows of protocols without states.
 const (

@@ -256,6 +256,9 @@ func Masquerade() Expr {
 	return expr("masq", u32(unix.NFTA_MASQ_FLAGS, fullyRandom))
 }
 
+// NoTrack hides the packet from conntrack, and so from NAT. Its chain needs PriorityRaw.
+func NoTrack() Expr { return expr("notrack") }
+
 // RejectReset answers a TCP packet with a reset.
 func RejectReset() Expr {
 	return expr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_TCP_RST))

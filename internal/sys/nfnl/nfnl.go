@@ -88,6 +88,7 @@ const (
 
 // The priorities of base chains, with nft's names.
 const (
+	PriorityRaw    int32 = -300
 	PriorityMangle int32 = -150
 	PriorityDNAT   int32 = -100
 	PriorityFilter int32 = 0

@@ -16,7 +16,7 @@
 //	round.go     assigns and commits Services in groups
 //	table.go     commits the changes of one table
 //	watched.go   notices commits of other processes
-//	other.go     commits for other parts of this process
+//	other.go     commits and looks up for other parts of this process
 //	exposed.go   closes frontends whose source ranges cannot be programmed
 //	observe.go   reads and repairs the tables
 //	diff.go      compares them with what was programmed

@@ -2,7 +2,10 @@
 
 package kernel
 
-import "minato/internal/sys/nfnl"
+import (
+	"minato/internal/dataplane/nftables"
+	"minato/internal/sys/nfnl"
+)
 
 // Commit commits a change of another table. Observe would take it for a change by another process if it came through
 // another socket, and would compare all elements.
@@ -10,4 +13,12 @@ func (a *Applier) Commit(b *nfnl.Batch) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.kernel.Commit(b)
+}
+
+// Has reports whether a frontend is programmed.
+func (a *Applier) Has(k nftables.Key) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_, ok := a.lookup(k)
+	return ok
 }

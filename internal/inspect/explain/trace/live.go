@@ -19,7 +19,7 @@ func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node,
 	client, nodePort := t.from.own(t.r.Addr.Addr().Is6()), f.Kind == model.NodePort
 	held, err := explain.Held{}, explain.ErrUnseen
 	if !t.from.indirect {
-		at := explain.Frontend{Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol, NodePort: nodePort}
+		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol, NodePort: nodePort}
 		held, err = t.Nodes.Held(n.Name, at, client)
 	}
 	if t.kernelAsked = !errors.Is(err, explain.ErrUnseen); t.kernelAsked && err != nil {
@@ -38,6 +38,7 @@ func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node,
 			differences(t.r, n.Name, plan, pool, held)
 		}
 	}
+	t.noteDraining(s, n.Name, held.Old)
 	if s.SessionAffinity > 0 && t.r.Verdict == explain.Delivered {
 		affinity(t.r, s, client, held.Pin, t.kernelAsked)
 	}

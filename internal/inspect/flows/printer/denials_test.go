@@ -53,3 +53,6 @@ func TestAWatchPrintsOnlyNewDenialsAndAtMostAHundredASecond(t *testing.T) {
 		})
 	}
 }
+
+func (quietNode) Ending(model.Connection) model.Ending { return model.Ending{} }
+func (quietNode) Ended() []flows.Tracked               { return nil }

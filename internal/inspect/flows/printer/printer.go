@@ -13,6 +13,7 @@ import (
 	"minato/internal/inspect/flows"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
+	"minato/internal/sys/wake"
 )
 
 // Node tracks connections; node.Node is one.
@@ -21,6 +22,8 @@ type Node interface {
 	Snapshot() *model.Snapshot // as the node sees it
 	Flows(ctx context.Context, yield func(flows.Tracked) error) error
 	WatchFlows(ctx context.Context, yield func(event string, t flows.Tracked), missed func()) error
+	Ending(model.Connection) model.Ending
+	Ended() []flows.Tracked // by minato, the oldest first
 }
 
 // Config says what to print.
@@ -60,6 +63,11 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 		if err := n.Flows(ctx, func(t flows.Tracked) error { return p.print(n, "", t) }); err != nil {
 			return err
 		}
+		for _, t := range n.Ended() {
+			if err := p.print(n, "", t); err != nil {
+				return err
+			}
+		}
 	}
 	denials, missed := p.denials()
 	if err := p.printDenials("", denials, missed); err != nil {
@@ -97,6 +105,7 @@ func (p *printer) watch(ctx context.Context) error {
 		})
 	}
 	for _, n := range p.Nodes {
+		nodes.Go(func() { p.watchEnded(ctx, n) })
 		nodes.Go(func() {
 			err := n.WatchFlows(ctx, func(event string, t flows.Tracked) {
 				if p.print(n, event, t) != nil {
@@ -115,6 +124,18 @@ func (p *printer) watch(ctx context.Context) error {
 	return nil
 }
 
+// watchEnded prints the connections that minato ends. The kernel's own event does not have the reason.
+func (p *printer) watchEnded(ctx context.Context, n Node) {
+	for last := time.Now(); wake.Sleep(ctx, denialPause) == nil; {
+		printed := last
+		for _, t := range n.Ended() {
+			if t.Ending.At.After(printed) && p.print(n, "end", t) == nil {
+				last = t.Ending.At
+			}
+		}
+	}
+}
+
 // print writes a connection, unless it belongs to no Service. It returns an error if the reader has gone.
 func (p *printer) print(by Node, event string, t flows.Tracked) error {
 	p.mu.Lock()
@@ -129,6 +150,12 @@ func (p *printer) print(by Node, event string, t flows.Tracked) error {
 	flow, ok := p.index.Of(n, t)
 	if !ok {
 		return nil
+	}
+	if t.State != flows.Ended && !t.Closed && event == "" {
+		t.Ending = by.Ending(flow.Connection)
+	}
+	if t.Ending.Reason != "" {
+		flow.SetEnding(t.Ending, time.Now())
 	}
 	flow.Event = event
 	p.err = p.out.Flow(flow)

@@ -20,18 +20,11 @@ const (
 )
 
 type family struct {
-	id      nfnl.Family
-	kind    nfnl.Type
-	addrLen uint32
-	daddr   uint32 // offset in the header
-	ttl     uint32 // the same
-	words   int    // registers of an address
+	id nfnl.Family
+	nfnl.Header
 }
 
-var families = []family{
-	{nfnl.IPv4, nfnl.TypeAddr4, 4, 16, 8, 1},
-	{nfnl.IPv6, nfnl.TypeAddr6, 16, 24, 7, 4},
-}
+var families = []family{{nfnl.IPv4, nfnl.IPv4.Header()}, {nfnl.IPv6, nfnl.IPv6.Header()}}
 
 // read returns the hops that the kernel has.
 func read(conn *nfnl.Conn) map[netip.Addr]hop {
@@ -77,29 +70,26 @@ func (f family) install(b *nfnl.Batch, link string, elements map[string][]nfnl.E
 		Priority: nfnl.PriorityMangle})
 	for _, set := range []string{setBefore, setNow} {
 		b.AddSet(nfnl.Set{Family: f.id, Table: table, Name: set, Flags: nfnl.Map,
-			KeyType: f.kind, KeyLen: f.addrLen, DataType: f.kind, DataLen: f.addrLen})
+			KeyType: f.AddrType, KeyLen: f.AddrLen, DataType: f.AddrType, DataLen: f.AddrLen})
 		b.AddElements(f.id, table, set, elements[set]...)
 	}
-	const flags, syn = 13, 0x02 // of the TCP header
-	key := nfnl.R(0)
-	b.AddRule(f.relay(link, setBefore, unix.IPPROTO_TCP, nfnl.Payload(nfnl.TransportHeader, flags, 1, key),
-		nfnl.Bitwise(key, key, []byte{syn}, []byte{0}), nfnl.Cmp(nfnl.Equal, key, []byte{0})))
+	b.AddRule(f.relay(link, setBefore, unix.IPPROTO_TCP, nfnl.HasTCPFlags(nfnl.SYN, nfnl.Equal)...))
 	b.AddRule(f.relay(link, setNow, unix.IPPROTO_UDP))
 }
 
 // relay sends packets from the link that belong to no known connection to the node that the map has for their address.
 func (f family) relay(link, set string, protocol byte, match ...nfnl.Expr) nfnl.Rule {
-	key, node := nfnl.R(0), nfnl.R(f.words)
+	key, node := nfnl.R(0), nfnl.R(f.Words)
 	unknown := []nfnl.Expr{
 		nfnl.Ct(nfnl.CtState, key),
 		nfnl.Bitwise(key, key, nfnl.Number(nfnl.CtStateEstablished|nfnl.CtStateRelated), nfnl.Number(0)),
 		nfnl.Cmp(nfnl.Equal, key, nfnl.Number(0)),
 		nfnl.Meta(nfnl.MetaIIFName, key), nfnl.Cmp(nfnl.Equal, key, nfnl.InterfaceName(link)),
-		nfnl.Meta(nfnl.MetaL4Proto, key), nfnl.Cmp(nfnl.Equal, key, []byte{protocol}),
 	}
+	match = append(nfnl.IsProtocol(protocol), match...)
 	return nfnl.Rule{Family: f.id, Table: table, Chain: chain, Exprs: slices.Concat(unknown, match, []nfnl.Expr{
-		nfnl.Payload(nfnl.NetworkHeader, f.daddr, f.addrLen, key), nfnl.LookupMap(set, key, node),
-		nfnl.Payload(nfnl.NetworkHeader, f.ttl, 1, key), nfnl.Cmp(nfnl.NotEqual, key, []byte{0}),
+		f.LoadDestination(key), nfnl.LookupMap(set, key, node),
+		nfnl.Payload(nfnl.NetworkHeader, f.TTL, 1, key), nfnl.Cmp(nfnl.NotEqual, key, []byte{0}),
 		nfnl.Counter(), nfnl.Duplicate(node), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop}),
 	})}
 }

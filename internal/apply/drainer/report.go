@@ -1,0 +1,114 @@
+package drainer
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"minato/internal/model"
+)
+
+// History has the last historySize connections, each for HistoryTime.
+const (
+	historySize = 1000
+	HistoryTime = 5 * time.Minute
+)
+
+// Ended is a connection that the Drainer has ended.
+type Ended struct {
+	model.Connection
+	model.Ending
+}
+
+func (d *Drainer) record(ended []Ended) {
+	type cause struct {
+		service model.ServiceName
+		reason  model.EndReason
+	}
+	counts := map[cause]int{}
+	for _, e := range ended {
+		counts[cause{e.Service, e.Reason}]++
+	}
+	for c, n := range counts {
+		d.ended.WithLabelValues(string(c.reason)).Add(float64(n))
+		d.cfg.Log.Info("ended connections to backends that are gone", "service", c.service.String(), "reason", c.reason,
+			"connections", n)
+	}
+	all := append(d.History(), ended...)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.history = slices.Clone(all[max(0, len(all)-historySize):])
+}
+
+// History returns the connections that were ended lately, the oldest first.
+func (d *Drainer) History() []Ended {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(d.history), func(e Ended) bool { return time.Since(e.At) > HistoryTime })
+}
+
+// OldBackends counts the connections of a Service that stay with backends which get no new ones, or were ended lately.
+func (d *Drainer) OldBackends(service model.ServiceName) (all []model.OldBackend, err error) {
+	d.mu.Lock()
+	s, node := d.drains.Snapshot().Service(service), d.drains.Snapshot().Node
+	d.mu.Unlock()
+	if s == nil {
+		return nil, nil
+	}
+	used, old := s.BackendsInUse(node), map[netip.AddrPort]model.OldBackend{}
+	for _, t := range d.cfg.Tables {
+		err = errors.Join(err, t.List(map[model.ServiceName]*model.Service{s.Name: s}, node, func(c model.Connection) {
+			if c.Protocol == model.TCP && used[c.BackendKey] == nil {
+				e := d.Ending(c)
+				old[c.Backend] = model.OldBackend{Addr: c.Backend, Pod: e.Pod, Open: old[c.Backend].Open + 1,
+					Reason: e.Reason, Left: max(0, time.Until(e.At))}
+			}
+		}))
+	}
+	all = slices.Collect(maps.Values(old))
+	ended := map[model.OldBackend]int{}
+	for _, e := range d.History() {
+		if e.Service == s.Name {
+			ended[model.OldBackend{Addr: e.Backend, Pod: e.Pod, Reason: e.Reason}]++
+		}
+	}
+	for b, n := range ended {
+		b.Ended = n
+		all = append(all, b)
+	}
+	slices.SortFunc(all, func(a, b model.OldBackend) int {
+		return cmp.Or(b.Open-a.Open, b.Ended-a.Ended, a.Addr.Compare(b.Addr))
+	})
+	return all, err
+}
+
+var drainingDesc = prometheus.NewDesc("minato_draining_backends",
+	"Backends that get no new connections, and whose drain timeout is running.", nil, nil)
+
+func newCounter() *prometheus.CounterVec {
+	c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "minato_connections_ended_total",
+		Help: "Connections that minato has ended because their backend is gone."}, []string{"reason"})
+	c.WithLabelValues(string(model.DrainTimeout)) // increase() needs the zero
+	c.WithLabelValues(string(model.DeadNode))
+	return c
+}
+
+// Describe implements prometheus.Collector.
+func (d *Drainer) Describe(out chan<- *prometheus.Desc) {
+	d.ended.Describe(out)
+	out <- drainingDesc
+}
+
+// Collect implements prometheus.Collector.
+func (d *Drainer) Collect(out chan<- prometheus.Metric) {
+	d.ended.Collect(out)
+	d.mu.Lock()
+	n := d.drains.Draining()
+	d.mu.Unlock()
+	out <- prometheus.MustNewConstMetric(drainingDesc, prometheus.GaugeValue, float64(n))
+}

@@ -1,0 +1,110 @@
+//go:build linux
+
+package reset
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
+)
+
+// probeNumbers are the sequence and the acknowledgment number of every probe. The rules recognize a probe by them,
+// because CNI plugins use the bits of the packet mark.
+const probeNumbers = "minato-r"
+
+// probe sends one probe to both ends of each connection.
+//
+// Linux's conntrack, on a router or on the backend's node, takes most ACKs with wrong numbers for invalid. But it lets
+// a repeated SYN or SYN-ACK pass. Other firewalls may do the opposite, so clients get both kinds in turn.
+func (b *batch) probe(ns netns.NS) error {
+	toClient := []uint8{nfnl.SYN | nfnl.ACK, nfnl.ACK}[b.round%2]
+	return ns.Do(func() error {
+		sockets := rawSockets{}
+		defer sockets.close()
+		for _, c := range b.connections {
+			if err := sockets.send(c.Frontend, c.Client, toClient); err != nil {
+				return err
+			}
+			if err := sockets.send(c.SeenAs, c.Backend, nfnl.SYN); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// CanProbe returns an error if this process may not send probes.
+func CanProbe(ns netns.NS) error {
+	sockets := rawSockets{}
+	defer sockets.close()
+	return ns.Do(func() error { return sockets.open(unix.AF_INET) })
+}
+
+// rawSockets has a socket for each address family that was needed.
+type rawSockets map[int]int
+
+func (s rawSockets) open(family int) error {
+	if _, open := s[family]; open {
+		return nil
+	}
+	fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
+	if err != nil {
+		return fmt.Errorf("open a raw socket, which needs the capability NET_RAW: %w", err)
+	}
+	s[family] = fd
+	return nil
+}
+
+func (s rawSockets) close() {
+	for _, fd := range s {
+		unix.Close(fd)
+	}
+	clear(s)
+}
+
+// send fails only without a socket. It is normal that a dead backend cannot be reached.
+func (s rawSockets) send(from, to netip.AddrPort, flags uint8) error {
+	family, addr := netns.Sockaddr(netip.AddrPortFrom(to.Addr(), 0))
+	for range 2 {
+		if err := s.open(family); err != nil {
+			return err
+		}
+		err := unix.Sendto(s[family], packet(from, to, flags), 0, addr)
+		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOBUFS) {
+			break
+		}
+		s.close() // packets that wait for the ARP reply of a dead node have filled its buffer
+	}
+	return nil
+}
+
+// packet returns a probe with its IP header. The kernel adds the checksum of IPv4.
+func packet(from, to netip.AddrPort, flags uint8) []byte {
+	const length, window, hops = 20, 1024, 64
+	addrs := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice())
+	tcp := slices.Concat(bigEndian(from.Port(), to.Port()), []byte(probeNumbers), []byte{length / 4 << 4, flags},
+		bigEndian(window))
+	sum := uint32(unix.IPPROTO_TCP + length)
+	for word := range slices.Chunk(slices.Concat(addrs, tcp), 2) {
+		sum += uint32(binary.BigEndian.Uint16(word))
+	}
+	ip := []byte{0x45, 0, 0, 20 + length, 0, 0, 0, 0, hops, unix.IPPROTO_TCP, 0, 0}
+	if to.Addr().Is6() {
+		ip = []byte{0x60, 0, 0, 0, 0, length, unix.IPPROTO_TCP, hops}
+	}
+	return slices.Concat(ip, addrs, tcp, bigEndian(^uint16((sum-1)%0xffff+1), 0))
+}
+
+func bigEndian(words ...uint16) (b []byte) {
+	for _, w := range words {
+		b = binary.BigEndian.AppendUint16(b, w)
+	}
+	return b
+}

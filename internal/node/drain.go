@@ -1,0 +1,49 @@
+package node
+
+import (
+	"time"
+
+	"minato/internal/apply/drainer"
+	"minato/internal/dataplane/reset"
+	"minato/internal/inspect/flows"
+	"minato/internal/model"
+)
+
+// openDrainer makes the Drainer for the data path and the HTTP proxy, as far as the Node has them.
+func (n *Node) openDrainer() {
+	c := drainer.Config{KeepDead: n.cfg.KeepDeadConnections, Paused: n.muted.Load, Log: n.cfg.Log}
+	if n.ingress != nil {
+		c.Tables = append(c.Tables, n.ingress.Backends())
+	}
+	if n.proxy != nil {
+		r := reset.New(reset.Config{Netns: n.netns, Dataplane: n.proxy, Except: n.cfg.Except,
+			Report: func(problem string) { n.cfg.Board.Note(n.Name(), n.drainer.Name(), problem) }})
+		c.Tables = append(c.Tables, r)
+		n.run("resets", r.Run)
+	}
+	n.drainer = drainer.New(c)
+	n.run("drain", n.drainer.Run)
+}
+
+// Ending returns when the node ends a connection, if nothing changes.
+func (n *Node) Ending(c model.Connection) model.Ending {
+	if n.drainer == nil {
+		return model.Ending{}
+	}
+	return n.drainer.Ending(c)
+}
+
+// Ended returns the flows that the node has ended lately, the oldest first.
+func (n *Node) Ended() (all []flows.Tracked) {
+	if n.drainer == nil {
+		return nil
+	}
+	for _, e := range n.drainer.History() {
+		if e.Frontend.IsValid() {
+			all = append(all, flows.Tracked{Protocol: e.Protocol, Client: e.Client, To: e.Frontend, Backend: e.Backend,
+				SeenAs: e.SeenAs, State: flows.Ended, Ending: e.Ending,
+				LeftSeconds: int((drainer.HistoryTime - time.Since(e.At)).Seconds())})
+		}
+	}
+	return all
+}

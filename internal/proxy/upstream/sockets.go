@@ -1,0 +1,89 @@
+package upstream
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"minato/internal/model"
+	"minato/internal/sys/connlimit"
+)
+
+// Sockets has the proxy's TCP connections to backends, and is their drainer.Table. The zero value is ready.
+type Sockets struct {
+	mu        sync.Mutex
+	lastID    uint32
+	byService map[model.ServiceName]map[uint32]socket
+}
+
+type socket struct {
+	net.Conn
+	backend netip.AddrPort
+}
+
+// DialBackend connects to a backend of a Service. A TCP connection is in Sockets until it is closed.
+func (d *Dialer) DialBackend(ctx context.Context, service model.ServiceName, to model.BackendKey) (net.Conn, error) {
+	c, err := d.Dial(ctx, to.Protocol.String(), to.Backend.String())
+	if s, ok := c.(connlimit.Socket); err == nil && ok {
+		return connlimit.OnClose(s, d.Sockets.add(service, socket{c, to.Backend})), nil
+	}
+	return c, err
+}
+
+func (all *Sockets) add(service model.ServiceName, s socket) (remove func()) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byService == nil {
+		all.byService = map[model.ServiceName]map[uint32]socket{}
+	}
+	if all.byService[service] == nil {
+		all.byService[service] = map[uint32]socket{}
+	}
+	all.lastID++
+	id := all.lastID
+	all.byService[service][id] = s
+	return func() { all.remove(service, id) }
+}
+
+func (all *Sockets) remove(service model.ServiceName, id uint32) (socket, bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	s, ok := all.byService[service][id]
+	delete(all.byService[service], id)
+	if len(all.byService[service]) == 0 {
+		delete(all.byService, service)
+	}
+	return s, ok
+}
+
+// List calls yield for each connection to a backend of the Services. Those to a ClusterIP are left to conntrack.
+func (all *Sockets) List(services map[model.ServiceName]*model.Service, _ *model.Node,
+	yield func(model.Connection)) error {
+	var found []model.Connection
+	all.mu.Lock()
+	for name, service := range services {
+		for id, s := range all.byService[name] {
+			if !slices.Contains(service.ClusterIPs, s.backend.Addr()) {
+				found = append(found, model.Connection{Service: name, ID: id,
+					BackendKey: model.BackendKey{Backend: s.backend, Protocol: model.TCP}})
+			}
+		}
+	}
+	all.mu.Unlock()
+	for _, c := range found { // without the mutex, for which every dial waits
+		yield(c)
+	}
+	return nil
+}
+
+// End closes connections. Their requests and tunnels then fail, as if the backend had reset them.
+func (all *Sockets) End(connections []model.Connection) error {
+	for _, c := range connections {
+		if s, open := all.remove(c.Service, c.ID); open {
+			s.Close()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+//go:build linux
+
+package nfnl
+
+// Header describes the IP header of a family.
+type Header struct {
+	AddrType                 Type
+	AddrLen                  uint32
+	Words                    int    // registers of an address
+	Source, Destination, TTL uint32 // offsets
+}
+
+// Header returns that of IPv4 or IPv6.
+func (f Family) Header() Header {
+	if f == IPv6 {
+		return Header{TypeAddr6, 16, 4, 8, 24, 7}
+	}
+	return Header{TypeAddr4, 4, 1, 12, 16, 8}
+}
+
+// LoadSource loads the packet's source address.
+func (h Header) LoadSource(dst Reg) Expr { return Payload(NetworkHeader, h.Source, h.AddrLen, dst) }
+
+// LoadDestination loads the packet's destination address.
+func (h Header) LoadDestination(dst Reg) Expr {
+	return Payload(NetworkHeader, h.Destination, h.AddrLen, dst)
+}
+
+// IsProtocol matches the packets of a transport protocol.
+func IsProtocol(protocol uint8) []Expr {
+	return []Expr{Meta(MetaL4Proto, R(0)), Cmp(Equal, R(0), []byte{protocol})}
+}
+
+// Flags of TCP.
+const (
+	SYN = 0x02
+	RST = 0x04
+	ACK = 0x10
+)
+
+// HasTCPFlags is HasBits for the flags of a TCP packet.
+func HasTCPFlags(flags uint8, op CmpOp) []Expr {
+	const offset = 13
+	return []Expr{Payload(TransportHeader, offset, 1, R(0)), Bitwise(R(0), R(0), []byte{flags}, []byte{0}),
+		Cmp(op, R(0), []byte{0})}
+}

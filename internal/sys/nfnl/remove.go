@@ -1,0 +1,29 @@
+//go:build linux
+
+package nfnl
+
+import (
+	"slices"
+
+	"minato/internal/sys/netns"
+)
+
+// RemoveTables deletes the IPv4 and IPv6 tables with a name. If there are none, the transaction is empty.
+func RemoveTables(ns netns.NS, name string, commit func(*Batch) error) error {
+	conn, err := Open(ns)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	b := NewBatch()
+	for _, f := range []Family{IPv4, IPv6} {
+		tables, err := conn.Tables(f)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(tables, func(t Table) bool { return t.Name == name }) {
+			b.DeleteTable(f, name)
+		}
+	}
+	return commit(b)
+}
