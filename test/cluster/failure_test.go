@@ -13,7 +13,8 @@ import (
 	"minato/test/load"
 )
 
-var control = flag.Bool("control", false, "TestNodeFailure uses kube-proxy and CoreDNS, and only prints what fails")
+var control = flag.Bool("control", false,
+	"TestNodeFailure and TestDatabases use kube-proxy and CoreDNS, and only print what fails")
 
 // TestNodeFailure switches off a node while clients use the Services. Everything that begins more than a second later
 // succeeds, although the API does not know yet that the node is gone.

@@ -39,6 +39,7 @@ var skipped = []string{
 	"default-mysql-client", "dpkg", "gcc-aarch64-linux-gnu", "gcc-x86-64-linux-gnu", "init-system-helpers", "iproute2",
 	"krb5-locales", "libldap-common", "lsb-base", "openssl", "passwd", "perl", "perl-base", "php-gd", "publicsuffix",
 	"sysvinit-utils", "ucf", "usr-is-merged", "usrmerge",
+	"libllvm14", "locales", "postgresql-client-common", "postgresql-common", "ssl-cert",
 }
 
 // merged are the links and folders of a system whose programs and libraries are all below /usr.
@@ -81,6 +82,7 @@ var (
 		Packages: []string{"mariadb-client-core", "mariadb-server-core", "sed"},
 		Dirs:     map[string]int64{"var/lib/mysql": 0o755},
 	}
+	postgres  = layer{Name: "postgres", Packages: []string{"postgresql"}}
 	wordpress = layer{
 		Name: "wordpress",
 		Packages: []string{
@@ -115,9 +117,9 @@ var (
 	}
 )
 
-// recipes are the images of the five articles and of kubernetes.io's tutorials, and four of our own: resolvers of C
-// libraries to compare, the program that holds the namespaces of a pod on an upstream cluster, and the bases of
-// upstream's test images and of kube-proxy.
+// recipes are the images of the five articles and of kubernetes.io's tutorials, and five of our own: resolvers of C
+// libraries to compare, the program that holds the namespaces of a pod on an upstream cluster, the bases of
+// upstream's test images and of kube-proxy, and two databases with their clients.
 func recipes() []recipe {
 	web := v1.Config{
 		Env:          []string{path},
@@ -150,6 +152,7 @@ func recipes() []recipe {
 		{"mysql:8.0", []layer{base, mysql}, script},
 		{"wordpress:6.2.1-apache", []layer{base, icu, wordpress}, script},
 		{"minato/libc", []layer{base, libc}, shell("/bin/bash")},
+		{"minato/databases", []layer{base, icu, redis, postgres}, shell("/bin/bash")},
 		{"minato/tools", []layer{busybox, tools}, shell("/bin/sh")},
 		{"minato/netfilter", []layer{busybox, netfilter}, shell("/bin/sh")},
 		{"minato/pause", []layer{pause}, v1.Config{Cmd: []string{"/usr/bin/catatonit", "-P"}}},

@@ -51,6 +51,7 @@ var uses = map[string][][]string{
 		{"sh", "/usr/local/bin/lookup", "musl", "127.0.0.1"}, {"sleep", "0"}},
 	"minato/tools": {{"sh", "-c", "env data-1=x sh -c env | grep data-1"}, {"wget", "--help"}, {"nc", "-h"}, {"dig", "-v"},
 		{"getent", "passwd", "root"}, {"curl", "--version"}, {"ss", "-V"}, {"sh", "-c", "iperf -h 2>&1 | grep -q Usage"}},
+	"minato/databases": {{"sh", "-ec", "cd /usr/lib/postgresql/*/bin; ./postgres -V; ./psql -V"}, {"redis-cli", "-v"}},
 	"minato/pause":     {{"/usr/bin/catatonit", "-V"}},
 	"minato/netfilter": {{"nft", "--version"}, {"iptables", "--version"}, {"ip6tables-restore", "--version"}},
 }

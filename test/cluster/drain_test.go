@@ -1,0 +1,80 @@
+//go:build linux
+
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"minato/internal/sys/netns/netnstest"
+	"minato/test/databases"
+)
+
+// newWithFlannel returns a cluster of three nodes with Flannel, kube-proxy and CoreDNS.
+func newWithFlannel(t *testing.T, images ...string) operated {
+	layout := Default
+	layout.Compact, layout.Addons, layout.Flannel = true, true, true
+	c := operated{NewWith(t, layout, images...), within(layout.LAN, 0, 200)}
+	c.pushAgent(t)
+	return c
+}
+
+// installOldAgents replaces kube-proxy with the agents of the last release. upgrade replaces these with today's.
+func (c operated) installOldAgents(t *testing.T, flags ...string) (upgrade func()) {
+	image, _ := c.pushRelease(t, "9c6bd552")
+	setImage := func(image string) {
+		c.Kubectl(t, "set", "image", "--namespace=minato-system", "daemonset/minato-agent", "agent="+image)
+		c.awaitRollouts(t)
+	}
+	c.installChart(t, flags...)
+	c.minato(t, "migrate", "cluster", "--switch=proxy")
+	setImage(image)
+	return func() { setImage(c.agentImage() + ":latest") }
+}
+
+// TestDatabases shows which events end the connections to PostgreSQL and Redis, and which do not.
+func TestDatabases(t *testing.T) {
+	c := newWithFlannel(t, databases.Image)
+	db, server := databases.Cluster{Kubectl: c.Kubectl, KubeProxy: *control}, c.Nodes[2]
+	start := func() { db.Start(t, func(content string) string { return c.write(t, "pods.yaml", content) }) }
+	if *control {
+		start()
+		db.MoveLabel(t)
+		db.KillNode(t, func() { server.SwitchOff(t) })
+		return
+	}
+	upgrade := c.installOldAgents(t)
+	start()
+	upgrade()
+	db.ExpectOpen(t, "an upgrade of the agents")
+	db.RollOut(t)
+
+	server.Run(t, systemctlPath, "stop", "kubelet")
+	for _, n := range c.Nodes[1:] { // without its kubelet, the agent of the server stays dead
+		n.Run(t, "sh", "-c", "kill -9 $(pidof minato-agent)")
+	}
+	c.Kubectl(t, "wait", "node/"+server.Name, "--for=condition=Ready=Unknown", "--timeout=2m")
+	time.Sleep(10 * time.Second)
+	server.Run(t, systemctlPath, "restart", "kubelet")
+	c.Kubectl(t, "rollout", "restart", "--namespace=minato-system", "daemonset/minato-agent")
+	c.awaitRollouts(t)
+	db.ExpectOpen(t, "a stopped kubelet, killed agents and a restart of all")
+
+	netnstest.Run(t, c.network.Host, "sh", "-ec", "ip link set $0 down; sleep 15; ip link set $0 up", server.port(0))
+	time.Sleep(20 * time.Second)
+	db.ExpectOpen(t, "a link was down for 15 s")
+
+	c.killAPI(t)
+	time.Sleep(40 * time.Second)
+	c.startAPI(t)
+	c.awaitAgents(t)
+	db.ExpectOpen(t, "an outage of the API")
+
+	c.Kubectl(t, "create", "namespace", "controllers-are-back")
+	c.Outside.Eventually(t, c.kubectl("get", "--namespace=controllers-are-back", "serviceaccount/default")...)
+	db.MoveLabel(t)
+	admin := commands{c.Cluster, t, "admin"}
+	admin.expect("explain db:5432 --from pod/clients -n plain", 0, "node1 still forwards 50 connections")
+	admin.expect("flows svc/drained/db", 0, "ended .* because of minato.io/drain-timeout")
+	db.KillNode(t, func() { server.SwitchOff(t) })
+}

@@ -1,0 +1,102 @@
+//go:build linux
+
+package walkthrough
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"minato/internal/sys/netns"
+	"minato/internal/sys/netns/netnstest"
+	"minato/test/databases"
+	"minato/test/world"
+)
+
+func startDatabases(t *testing.T) (*world.World, databases.Cluster) {
+	w := world.Start(t, world.Config{Images: []string{databases.Image}})
+	c := databases.Cluster{Kubectl: w.Kubectl}
+	c.Start(t, func(content string) string {
+		file := filepath.Join(t.TempDir(), "pods.yaml")
+		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	})
+	return w, c
+}
+
+// awaitMatches waits until the output of a command of minato matches a pattern a number of times.
+func awaitMatches(t *testing.T, w *world.World, command string, times int, pattern string) {
+	t.Helper()
+	world.Eventually(t, netTime, func() error {
+		out := w.Verb(strings.Fields(command)...).Output()
+		if n := len(regexp.MustCompile(pattern).FindAllString(out, -1)); n != times {
+			return fmt.Errorf("%s matches %q %d times, want %d:\n%.3000s", command, pattern, n, times, out)
+		}
+		return nil
+	})
+}
+
+func TestADrainTimeoutMovesTheClientsOfDatabases(t *testing.T) {
+	w, c := startDatabases(t)
+	w.Kubectl(t, "-n", "plain", "annotate", "service", "db", "minato.io/drain-timeout=30")
+	c.MoveLabel(t)
+	const invalid = `annotation minato.io/drain-timeout is ignored: "30" is not a duration`
+	awaitMatches(t, w, "kubectl -n plain events --for=service/db", 1, invalid)
+	awaitMatches(t, w, "explain --all -n plain", 1, invalid)
+
+	const explain = "explain db:5432 --from pod/clients -n "
+	awaitMatches(t, w, "flows svc/drained/db", 100, `drained/first-\S+ +ended .* ago because of minato.io/drain-timeout`)
+	awaitMatches(t, w, explain+"drained", 2, `node1 has recently ended 50 connections to \S+ of pod drained/first-`)
+	awaitMatches(t, w, explain+"plain", 2, "node1 still forwards 50 connections .* would end such connections")
+	const metric = `minato_connections_ended_total{reason="drain_timeout"} 100`
+	if out := w.OnNode("node1", "curl", "-s", "127.0.0.1:10249/metrics").Output(); !strings.Contains(out, metric) {
+		t.Errorf("the metrics lack %s:\n%s", metric, out)
+	}
+
+	w.Kubectl(t, "-n", "plain", "annotate", "--overwrite", "service", "db", "minato.io/drain-timeout=1h")
+	awaitMatches(t, w, "flows svc/plain/db", 100, `no longer an endpoint; minato ends it in (1h|5\dm)`)
+	c.ExpectOpen(t, "a long timeout was set")
+	w.Kubectl(t, "-n", "plain", "annotate", "--overwrite", "service", "db", "minato.io/drain-timeout=0s")
+	awaitMatches(t, w, "kubectl -n plain exec clients -- cat /tmp/ended", 100, "\n")
+}
+
+func TestOnlyADeadNodeEndsConnectionsByDefault(t *testing.T) {
+	long(t)
+	w, c := startDatabases(t)
+	minato := func(args string) {
+		if r := w.Verb(strings.Fields(args)...); r.Err != nil {
+			t.Fatalf("%s: %v\n%s", args, r.Err, r.Output())
+		}
+	}
+	const longerThanSilence = 35 * time.Second
+	c.RollOut(t)
+
+	minato("up --detach --replace")
+	c.ExpectOpen(t, "a restart")
+
+	minato("node pause-agent node3")
+	time.Sleep(longerThanSilence)
+	minato("node start node3")
+	c.ExpectOpen(t, "a paused agent")
+
+	w.Kill(t)
+	time.Sleep(longerThanSilence)
+	minato("up --detach")
+	c.ExpectOpen(t, "an outage of the API, the kubelets and the agents")
+
+	lan := netns.At(filepath.Join(netns.Dir, w.Name+"-lan"))
+	netnstest.Run(t, lan, "sh", "-ec",
+		"bridge link set dev p-node3 state 0; sleep 15; bridge link set dev p-node3 state 3")
+	time.Sleep(longerThanSilence - 15*time.Second)
+	c.ExpectOpen(t, "a link was down for 15 s")
+
+	c.MoveLabel(t)
+	c.KillNode(t, func() { minato("node kill node3") })
+	awaitMatches(t, w, "flows svc/plain/db", 100, `ended .* because the backend's node is dead`)
+}
