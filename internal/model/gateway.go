@@ -15,6 +15,7 @@ const (
 	GatewayController   = "minato.io/gateway" // spec.controllerName of its classes
 	DefaultGatewayClass = "minato"
 	GatewayManager      = "minato-gateway" // the label managed-by of the objects that it makes for Gateways
+	ManagedByLabel      = "app.kubernetes.io/managed-by"
 )
 
 // The group and the kinds of the Gateway API.

@@ -11,6 +11,22 @@ type Parameters struct {
 	Keys     []string // those in force, as "key=value", sorted
 	Backends Upstream // only its timeouts; they count where a route or an Ingress has none
 	HTTP3    bool
+	Internal bool // see InternalKey
+}
+
+// InternalKey is the parameter that gives a Gateway only a ClusterIP. Releases that do not know it reject every key
+// that starts with "block-". So an older leader stops such a Gateway, and does not give it a load balancer.
+const InternalKey = "block-external-access"
+
+// Internal reports whether the parameters ask for only a ClusterIP. g may be nil.
+func (g *Gateway) Internal() bool {
+	return g != nil && g.Parameters != nil && g.Parameters.Parameters != nil && g.Parameters.Parameters.Internal
+}
+
+// IsInternalFront reports whether the Service belongs to a Gateway, and has the type ClusterIP. Unlike
+// Gateway.Internal, it also holds while the parameters cannot be read. s may be nil.
+func (s *Service) IsInternalFront() bool {
+	return s != nil && s.GatewayUID != "" && s.Type == TypeClusterIP
 }
 
 // TakenOver reports whether c, which may be nil, belongs to a class of ingress-nginx.

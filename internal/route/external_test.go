@@ -126,3 +126,16 @@ func TestAPortOfEveryNodeIsInnerAtAnyAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestNoIngressLeadsToAnInternalGateway(t *testing.T) {
+	at := netip.MustParseAddrPort("10.96.0.9:80")
+	for kind, want := range map[model.ServiceType]bool{model.TypeClusterIP: true, model.TypeLoadBalancer: false} {
+		p := New(snapshot().With(func(e *model.Edit) {
+			e.SetService(&model.Service{Name: model.ServiceName{Namespace: "a", Name: "front"}, GatewayUID: "g",
+				Type: kind, ClusterIPs: []netip.Addr{at.Addr()}, Ports: []model.Port{{Port: at.Port()}}})
+		}))
+		if got := p.Inner(at, false); got != want {
+			t.Errorf("%v: inner is %t, want %t", kind, got, want)
+		}
+	}
+}

@@ -94,6 +94,7 @@ func (w *world) readParameters(c *ClassObject) *model.Controller {
 		if found.missing {
 			m.Problem = found.problem
 		}
+		m.Barred = append(m.Barred, nginx.Barred{Keys: model.InternalKey, Why: "it is only for Gateways"})
 		shares := func(class string) bool { return class != c.Name && p.placement(class) == model.AtSharedAddress }
 		if !main {
 			m.Barred = append(m.Barred, nginx.Barred{Keys: nginx.ConnectionKeys,

@@ -54,6 +54,9 @@ func Service(o *corev1.Service) *ServiceObject {
 	s.SessionAffinity = affinity(spec)
 	s.SourceRanges = sourceRanges(spec.LoadBalancerSourceRanges, &w)
 	s.LoadBalancer = addressRequest(o, &w)
+	if o.Labels[model.ManagedByLabel] == model.GatewayManager { // the leader also compares those of a ClusterIP
+		s.LoadBalancer.Labels = o.Labels
+	}
 	balancers := loadBalancers(s, o.Status.LoadBalancer.Ingress, &w)
 	_, other := o.Labels[labelProxyName]
 	if s.Proxied = len(s.ClusterIPs) > 0 && !other; s.Proxied {

@@ -57,10 +57,12 @@ spec:
         (variables.resource == 'services' ? o.metadata.name : o.metadata.?labels[?'kubernetes.io/service-name'].orValue(''))
           .matches('^gateway-.+-[0-9a-f]{8}$') &&
         o.metadata.name.startsWith('gateway-'))
-  - message: the Service of a Gateway is a LoadBalancer without a selector, and minato may not change its externalIPs
+  - message: >-
+      the Service of a Gateway is a LoadBalancer or a ClusterIP without a selector, and minato may not change its
+      externalIPs
     expression: >-
       variables.resource != 'services' || variables.after == null ||
-      variables.after.spec.type == 'LoadBalancer' && !has(variables.after.spec.selector) &&
+      variables.after.spec.type in ['LoadBalancer', 'ClusterIP'] && !has(variables.after.spec.selector) &&
       variables.after.spec.?externalIPs.orValue([]) ==
         (variables.before == null ? [] : variables.before.spec.?externalIPs.orValue([]))
   - message: minato may only create its own GatewayClass, and change the finalizers of that one

@@ -102,6 +102,9 @@ func (c claim) addrs(s *model.Snapshot) (all []netip.Addr) {
 	case kindIngress:
 		return s.Ingress(c.by.ObjectName).Addrs
 	}
+	if s.Service(model.FrontOf(c.gateway)).IsInternalFront() { // the LAN cannot reach a ClusterIP
+		return nil
+	}
 	if status, ok := s.GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway}); ok {
 		for _, text := range status.Addresses {
 			if a, err := netip.ParseAddr(text); err == nil { // others are host names

@@ -220,3 +220,13 @@ func BenchmarkChangeAndQuery(b *testing.B) {
 		})
 	}
 }
+
+func TestTheLANGetsNoAddressOfAnInternalGateway(t *testing.T) {
+	front := &model.Service{Name: model.FrontOf(model.ObjectName{Namespace: "a", Name: "in"}), GatewayUID: "in",
+		Type: model.TypeClusterIP}
+	z := after(empty(t, nil), gateway("a/in", 1, "10.96.0.9", "", true), gateway("a/out", 1, "192.0.2.5", "", true),
+		route("a/r", 2, "api.home.arpa", true, "a/in", "a/out"), func(e *model.Edit) { e.SetService(front) })
+	if got := ask(t, z, "api.home.arpa"); got != "192.0.2.5" {
+		t.Errorf("got %s, want only the address of the other Gateway", got)
+	}
+}

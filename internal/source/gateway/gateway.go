@@ -177,6 +177,10 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 	if !j.foreign {
 		all = append(all, j.readParameters(g, infrastructure.ParametersRef)...)
 	}
+	if g.Internal() && len(g.Addresses) > 0 {
+		all.add(problemf(v1.GatewayReasonInvalidParameters, "the parameter %s gives it only a ClusterIP, but "+
+			"spec.addresses asks for a load balancer IP; remove one of the two", model.InternalKey))
+	}
 	if class != nil && class.Served && !class.Conditions.Is(model.Accepted) {
 		all.add(problemf(v1.GatewayReasonInvalidParameters, "GatewayClass %s is not accepted", g.Class))
 	}
@@ -222,6 +226,9 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 	ignored := append(own.protection.ignored(), j.unreadPolicies()...)
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
+	}
+	if g.Internal() && len(g.SourceRanges) > 0 {
+		ignored = append(ignored, "the source ranges, because they do not apply to a ClusterIP")
 	}
 	settings := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
 	for _, l := range g.AllListeners() {

@@ -19,6 +19,7 @@ import (
 const (
 	ownParameters = "infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: p}}"
 	openToAll     = "{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}"
+	internal      = "block-external-access: 'true'"
 	trust         = "use-forwarded-headers: 'true', proxy-real-ip-cidr: 10.0.0.0/8"
 )
 
@@ -42,6 +43,8 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 	}{
 		{"the class has defaults", classWith("keep-alive: '300', use-gzip: 'true'"), "a", http, "use-gzip: 'false'",
 			"keep-alive=300 use-gzip=false", ""},
+		{"a Gateway cannot leave an internal class", classWith(internal), "a", http, "block-external-access: 'false'",
+			"block-external-access=true", "makes all its Gateways internal"},
 		{"a Gateway lowers a limit", class, "a", http, "keep-alive: '5'", "keep-alive=5", ""},
 		{"but does not raise it", class, "a", http, "keep-alive: '76', gzip-level: '9'", "", "the most is 75;"},
 		{"unless the class has", classWith("keep-alive: '300'"), "a", http, "keep-alive: '200'", "keep-alive=200", ""},
@@ -116,6 +119,8 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		"blacklist-source-ranges: 10.0.0.0/8", "block-ips: 10.0.0.0/8", "proxyRealIpCidr: 10.0.0.0/8",
 		"whitelist-source-ranges: 10.0.0.0/8", "whitelistSourceRange: 10.0.0.0/8", "global-auth-ur: 'http://a'",
 		"configuration-snippet: 'deny all;'", "configuration-snipet: 'deny all;'", "snippets: 'deny all;'",
+		"block-external-access: 'yes'", "block-external-access: ''", "blok-external-access: 'true'",
+		"blockExternalAccess: 'true'",
 		"authurl: 'http://a'", "auht-url: 'http://a'",
 		"auth-url: 'http://a'", "authType: basic", "auth-tls-verify-client: 'on'", "global-auth-signin: 'http://a'",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {

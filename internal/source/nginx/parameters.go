@@ -13,14 +13,15 @@ import (
 	"minato/internal/text/typo"
 )
 
-// The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx, which lacks use-http3.
+// The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx, which lacks use-http3
+// and model.InternalKey.
 const (
 	// TrustKeys say who may name the client.
 	TrustKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
 	// ConnectionKeys count before the proxy knows the host of a request.
 	ConnectionKeys = "client-header-timeout keep-alive use-http3 use-proxy-protocol"
 
-	parameterKeys = TrustKeys + " " + ConnectionKeys + " client-body-timeout " +
+	parameterKeys = TrustKeys + " " + ConnectionKeys + " " + model.InternalKey + " client-body-timeout " +
 		"proxy-connect-timeout proxy-read-timeout proxy-send-timeout ssl-ciphers ssl-protocols " +
 		"hsts hsts-include-subdomains hsts-max-age hsts-preload " +
 		"use-gzip gzip-level gzip-min-length gzip-types enable-brotli brotli-level brotli-min-length brotli-types"
@@ -64,6 +65,7 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 	}
 	keys, p := g.readParameters("the parameters"), new(model.Parameters)
 	p.Backends, p.HTTP3 = p.Backends.OrTimeouts(keys.Policy.Upstream), keys.flag("use-http3")
+	p.Internal = keys.flag(model.InternalKey)
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
 		if why := g.whyIdle(key, p.HTTP3); why == "" {
 			p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
@@ -127,6 +129,7 @@ func (g *Global) readParameters(title string) *reader {
 	g.readHeaders(keys)
 	keys.backends()
 	keys.flag("use-http3") // it reports an invalid value
+	keys.flag(model.InternalKey)
 	return keys
 }
 
@@ -160,6 +163,9 @@ func (g *Global) addParameters(m ParameterMap) {
 		case why == "":
 			if faults := faultsOf(m, key); len(faults) == 0 {
 				g.data[key] = m.Data[key]
+			} else if key == model.InternalKey { // without it, the Gateway would get a load balancer
+				g.Closed.All = append(g.Closed.All,
+					fmt.Sprintf(`key %s of ConfigMap %s (write "true" or "false")`, key, m.Name))
 			} else if listed(TrustKeys, key) && m.Data[key] != "" { // without it, another address would pass for the client's
 				g.Closed.All = append(g.Closed.All, faults.Texts()...)
 			} else {
@@ -197,11 +203,19 @@ const guardKeys = "main-snippet stream-snippet modsecurity-snippet configuration
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
 func mayProtect(key, value string) bool {
+	if key == model.InternalKey {
+		return !isFalse(value)
+	}
 	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
 		return false
 	}
 	dashed := camelCase.ReplaceAllString(key, "$1-$2")
 	return looksProtecting(key, value) || dashed != key && looksProtecting(dashed, value)
+}
+
+func isFalse(value string) bool {
+	on, err := strconv.ParseBool(value)
+	return err == nil && !on
 }
 
 var camelCase = regexp.MustCompile(`([a-z0-9])([A-Z])`)
@@ -252,6 +266,9 @@ func (g *Global) whyUnused(m ParameterMap, key string) string {
 		if listed(b.Keys, key) {
 			return b.Why
 		}
+	}
+	if key == model.InternalKey && m.Tenant && g.isOn(key) && isFalse(m.Data[key]) {
+		return "the GatewayClass makes all its Gateways internal"
 	}
 	if most, limited := ceilings[key]; limited && m.Tenant {
 		if ofClass, err := strconv.Atoi(g.data[key]); err == nil && (ofClass > 0 || strings.HasSuffix(key, "-level")) {

@@ -97,6 +97,14 @@ func TestWriterOnAClusterWithTheRightsOfTheManifests(t *testing.T) {
 	w.patch("Service/"+frontName("shop"), "{spec: {type: ClusterIP}}")
 	w.expect(w.front("shop"), "LoadBalancer/Local", "tcp-80>28000/nodePort=true", "class=example.com/cloud")
 
+	t.Log("the admission policy lets it become internal, and external again")
+	w.create(internalMap)
+	w.patch("Gateway/shop", "{spec: {"+internalRef+"}}")
+	w.expect(w.front("shop"), "ClusterIP/ ", "!nodePort=true", "!class=", "10.244.1.5:28000@a/ready=true")
+	w.expect(w.status("Gateway/shop"), "IPAddress=", "Programmed=True")
+	w.patch("Gateway/shop", "{spec: {infrastructure: null}}")
+	w.expect(w.front("shop"), "LoadBalancer/Local", "tcp-80>28000/nodePort=true", "class=example.com/cloud")
+
 	t.Log("another load balancer gives it a name, and the agents get the component proxy")
 	w.patch("Service/"+frontName("shop"), "{status: {loadBalancer: {ingress: [{hostname: lb.test}]}}}", "status")
 	w.expect(w.status("Gateway/shop"), "Hostname=lb.test;", "Programmed=True", "Programmed=False/Pending")
@@ -181,6 +189,7 @@ func checkPolicy(w *world, account kubernetes.Interface) {
 			spec + "}}"
 	}
 	for text, reason := range map[string]string{
+		service("kube-dns", "type: ClusterIP"):                                  "belong to a Gateway",
 		service("db", "type: LoadBalancer"):                                     "belong to a Gateway",
 		service(frontName("x"), "type: LoadBalancer, selector: {a: b}"):         "without a selector",
 		service(frontName("x"), "type: LoadBalancer, externalIPs: [192.0.2.1]"): "externalIPs",

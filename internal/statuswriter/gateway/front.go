@@ -26,7 +26,7 @@ import (
 const (
 	// manager is the field manager, and the value of the labels managed-by.
 	manager        = model.GatewayManager
-	managedByLabel = "app.kubernetes.io/managed-by"
+	managedByLabel = model.ManagedByLabel
 	// These annotations list the keys that were set for the Gateway, so that they can be removed again.
 	labelsAnnotation      = "minato.io/gateway-labels"
 	annotationsAnnotation = "minato.io/gateway-annotations"
@@ -75,6 +75,10 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		f.problem = nameTaken(name)
 		fs.hold(f, nil)
 		return fs.writer.WriteSlices(ctx, have, nil)
+	case g.Internal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
+		// The chart's admission policy does not let minato remove them.
+		f.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
+		return fs.writer.WriteSlices(ctx, have, nil)
 	case len(g.Ports) > 0:
 	case have == nil:
 		return nil
@@ -96,7 +100,14 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 			}
 			f.problem = f.refusal.Message
 		}
-		if f.ports = slices.Clone(g.Ports); have != nil { // the ports that it has go on working
+		f.ports = slices.Clone(g.Ports)
+		switch {
+		case have == nil:
+		case g.Internal() && have.Type != model.TypeClusterIP: // its external address must lead nowhere
+			if !front.Raced(err) {
+				_ = fs.writer.WriteSlices(ctx, have, nil) // tried again with the Service
+			}
+		default: // the ports that it has go on working
 			_ = fs.writer.WriteSlices(ctx, have, fs.slicesOf(s, g, f, have)) // tried again with the Service
 		}
 		return fmt.Errorf("write Service %s: %w", name, err)
@@ -106,6 +117,8 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 	}
 	return fs.writer.WriteSlices(ctx, have, fs.slicesOf(s, g, f, have))
 }
+
+func isExternalIP(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 
 // madeFor reports whether the labels of a Service are those that minato gives the front of a Gateway. If such a Service
 // has no owner, a backup has brought it back, and the Gateway adopts it.
@@ -220,7 +233,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	if delete(annotations, ranges); len(g.SourceRanges) > 0 {
+	if delete(annotations, ranges); len(g.SourceRanges) > 0 && !g.Internal() {
 		annotations[ranges] = strings.Join(model.Strings(g.SourceRanges), ",")
 		svc.Spec.LoadBalancerSourceRanges = model.Strings(forAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
 	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), ranges) {
@@ -254,6 +267,20 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	}
 	if spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyCluster {
 		spec.HealthCheckNodePort = 0
+	}
+	if g.Internal() {
+		removeBalancer(svc)
+	}
+}
+
+// removeBalancer gives a Service the type ClusterIP, and clears the fields that the API forbids for that type.
+func removeBalancer(svc *corev1.Service) {
+	spec := &svc.Spec
+	spec.Type, spec.ExternalTrafficPolicy, spec.HealthCheckNodePort = corev1.ServiceTypeClusterIP, "", 0
+	spec.LoadBalancerClass, spec.AllocateLoadBalancerNodePorts, spec.LoadBalancerSourceRanges = nil, nil, nil
+	delete(svc.Annotations, corev1.AnnotationLoadBalancerSourceRangesKey)
+	for i := range spec.Ports {
+		spec.Ports[i].NodePort = 0
 	}
 }
 

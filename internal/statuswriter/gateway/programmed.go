@@ -61,6 +61,13 @@ func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState
 // judgeAddresses fills r.addresses, and says whether the Gateway has all that it asks for.
 func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontState, svc *model.Service,
 	r *readiness) model.Condition {
+	if g.Internal() {
+		if !svc.IsInternalFront() {
+			return notProgrammed(gatewayv1.GatewayReasonPending, "Service %s is not yet of type ClusterIP", svc.Name)
+		}
+		r.addresses = model.Strings(svc.ClusterIPs)
+		return programmed()
+	}
 	given := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.Outside(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a)

@@ -19,7 +19,7 @@ func TestWriterWithAProxyOnEachNode(t *testing.T) {
 	w.create(webService)
 	stop := w.startWriter(w.server.Privileged(), Config{})
 	for _, step := range []func(*world){firstGateway, routes, listenerSets, policies, streams, foreignEdits, addresses,
-		takenName, parameters, endOfFronts} {
+		takenName, parameters, internalGateway, endOfFronts} {
 		step(w)
 	}
 
@@ -228,6 +228,67 @@ func parameters(w *world) {
 	}
 	w.delete("Gateway/tuned")
 	w.expect(w.front("tuned"), "exists=false")
+}
+
+const (
+	internalMap = "{apiVersion: v1, kind: ConfigMap, metadata: {name: internal}, data: {block-external-access: 'true'}}"
+	internalRef = "infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: internal}}"
+)
+
+// internalGateway leaves its Gateway, so that the next leader must start without making it a LoadBalancer.
+func internalGateway(w *world) {
+	front, status, service := w.front("rpc"), w.status("Gateway/rpc"), "Service/"+frontName("rpc")
+	block := func(value string) { w.patch("ConfigMap/internal", "{data: {block-external-access: '"+value+"'}}") }
+	w.create(gatewayYAML("rpc", http80+", "+internalRef))
+	w.expect(status, "Accepted=False/InvalidParameters")
+	w.expect(front, "exists=false")
+	w.create(internalMap)
+	w.expect(front, "exists=true ClusterIP/ ")
+	created, _ := get[corev1.Service](w, service)
+	serves := func() {
+		w.t.Helper()
+		w.expect(front, "ClusterIP/ ", "@node1", "!source-ranges")
+		w.expect(status, "own["+working, "IPAddress="+created.Spec.ClusterIP+";", "!192.0.2.", "!@")
+	}
+	stops := func(kind, condition string) {
+		w.t.Helper()
+		w.expect(status, condition)
+		w.expect(front, kind, "slices=0")
+	}
+	serves()
+
+	w.t.Log("mistakes stop it, and give it no load balancer")
+	block("yes")
+	stops("ClusterIP/", "Accepted=False/InvalidParameters")
+	block("true")
+	serves()
+	w.patch("Gateway/rpc", "{spec: {addresses: [{value: 192.0.2.8}]}}")
+	stops("ClusterIP/", "Accepted=False/InvalidParameters")
+	w.patch("Gateway/rpc", "{spec: {addresses: null}}")
+	w.patch(service, "{spec: {externalIPs: [198.51.100.1]}}")
+	stops("ClusterIP/", "Programmed=False/NoResources")
+	w.patch(service, "{metadata: {ownerReferences: null}, spec: {externalIPs: null}}") // as from a backup
+	serves()
+	w.patch(service, "{spec: {type: NodePort}}")
+	serves()
+
+	w.t.Log("it gets a load balancer, which leads nowhere while the API refuses the change back")
+	annotate := func(all string) { w.patch("Gateway/rpc", "{spec: {infrastructure: {annotations: {"+all+"}}}}") }
+	annotate(corev1.AnnotationLoadBalancerSourceRangesKey + ": 192.0.2.0/24")
+	block("false")
+	w.expect(front, "LoadBalancer/Local", "nodePort=false", "source-ranges")
+	w.expect(status, "own["+working, "IPAddress=192.0.2.")
+	annotate("service.kubernetes.io/topology-mode: a, service.kubernetes.io/topology-aware-hints: b")
+	w.expect(status, "Programmed=False/NoResources")
+	block("true")
+	stops("LoadBalancer/", "Programmed=False/NoResources")
+	public, _ := get[corev1.Service](w, service)
+	annotate("service.kubernetes.io/topology-mode: null, service.kubernetes.io/topology-aware-hints: null")
+	serves()
+
+	released := public.Status.LoadBalancer.Ingress[0].IP
+	w.create(gatewayYAML("heir", http80+", addresses: [{value: "+released+"}]"))
+	w.expect(w.status("Gateway/heir"), "own["+working, "IPAddress="+released+";")
 }
 
 func endOfFronts(w *world) {
