@@ -221,6 +221,10 @@ func (g *graph) addGateway(gateway *model.Gateway) {
 		b.Question.To += ":" + listeners[0].Ref.Name
 	}
 	g.aliases[serviceRef(model.FrontOf(gateway.Ref.ObjectName))] = b
+	if gateway.Internal() {
+		b.Question.From = "" // any pod
+		return
+	}
 	g.enter(g.outside(), b, Passes, b.Question)
 }
 
@@ -228,9 +232,13 @@ func (g *graph) addRoute(r *model.Route) {
 	b := g.box(r.Ref, g.found.gateways[r.Ref])
 	g.finds(b, func() bool { _, found := routeOf(g.snapshot, r, g.filter.text); return found })
 	worst := Passes
-	b.Question = Question{From: explain.FromLAN, To: strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()}
+	from := explain.FromLAN
+	if len(r.Parents) > 0 && g.snapshot.GatewayAPI.Gateway(r.Parents[0].Gateway).Internal() {
+		from = "" // any pod
+	}
+	b.Question = Question{From: from, To: strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()}
 	for i, rule := range r.Rules {
-		ask := Question{From: explain.FromLAN, To: question.RouteExample(g.snapshot, r, i), Namespace: r.Ref.Namespace}
+		ask := Question{From: from, To: question.RouteExample(g.snapshot, r, i), Namespace: r.Ref.Namespace}
 		for _, backend := range rule.Backends {
 			if backend.Kind != "Service" || backend.Weight == 0 {
 				continue

@@ -14,6 +14,9 @@ import (
 // planFiles returns the cluster of some manifests. If they have pools, Services get their addresses from these.
 func planFiles(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 	c, err := Planned(ctx, set.Objects, set.Elsewhere.Unseen)
+	if err == nil && set.AddInternalFronts(c.World.Snapshot) {
+		c, err = Planned(ctx, set.Objects, set.Elsewhere.Unseen)
+	}
 	if err != nil || c.World.Snapshot.LoadBalancing == nil {
 		return c, err
 	}

@@ -39,6 +39,13 @@ func TestGatewaysInManifests(t *testing.T) {
 	http, https, all := explain.Query{To: "http://a.example/"}, explain.Query{To: "https://a.example/"}, explain.Query{}
 	login := document("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", "auth",
 		"oidc: {}, targetRef: {group: gateway.networking.k8s.io, kind: HTTPRoute, name: shop}")
+	const blocking = "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: tuning}, " +
+		"data: {block-external-access: 'true'}}\n---\n"
+	internal := tuned + blocking + strings.Replace(shop, "a.example", "a.example, api", 1)
+	alias := document("v1", "Service", "api",
+		"type: ExternalName, externalName: gateway-edge-7506d366.default.svc.cluster.local")
+	caller := document("v1", "Pod", "caller", "containers: [{env: [{name: API_URL, value: 'http://api:80'}]}]")
+	api, fromLAN := explain.Query{To: "http://api/"}, explain.Query{To: http.To, From: explain.FromLAN}
 	for _, c := range []struct {
 		name, manifests string
 		q               explain.Query
@@ -116,6 +123,19 @@ func TestGatewaysInManifests(t *testing.T) {
 			document("networking.k8s.io/v1", "Ingress", "shop", "ingressClassName: minato, rules: [{host: a.example, http: "+
 				"{paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]"), http,
 			[]string{"503", "correct the ConfigMap with the parameters"}},
+		{"an internal Gateway by its alias", internal + alias, api, []string{"delivered: the Gateway forwards it"}},
+		{"the same for --all", internal + alias + caller, all, []string{"2 Services", "0 broken, 0 doubtful"}},
+		{"without the alias", internal, api, []string{"create an ExternalName Service for gateway-edge-7506d366."}},
+		{"with a wrong alias", internal + strings.Replace(alias, "366", "367", 1), api, []string{"no such name"}},
+		{"from the LAN", internal, fromLAN, []string{"is a ClusterIP", "block-external-access makes the Gateway"}},
+		{"beside a public Gateway", internal + gateway("public", "minato", plain) + route("www", "name: public", toWeb),
+			fromLAN, []string{"forwards it by HTTPRoute default/www"}},
+		{"an IngressClass cannot be internal", web + blocking + document("networking.k8s.io/v1", "IngressClass",
+			"minato", "controller: minato.io/ingress, "+
+				"parameters: {kind: ConfigMap, scope: Namespace, namespace: default, name: tuning}") +
+			document("networking.k8s.io/v1", "Ingress", "shop",
+				"ingressClassName: minato, defaultBackend: {service: {name: web, port: {number: 80}}}"), all,
+			[]string{"1 broken", "it is only for Gateways"}},
 		{"a Service beside a route for every host", edge + web + document(gatewayV1, "HTTPRoute", "shop",
 			"parentRefs: [{name: edge}]"), explain.Query{To: "http://web/"}, []string{"delivered: to 10.244."}},
 	} {

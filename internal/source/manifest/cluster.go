@@ -49,6 +49,7 @@ const systemManifests = `
 func (s *Set) build() error {
 	s.addSystem()
 	a := &allocator{holders: map[string]*object{}, last: map[string]netip.Addr{}, lastPort: firstNodePort - 1}
+	s.allocator = a
 	for _, o := range s.objects {
 		if !o.rejected {
 			s.reserve(o, a)

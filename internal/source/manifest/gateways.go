@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -88,6 +89,30 @@ func (s *Set) addGatewayAPI(o *object) error {
 		}
 	}
 	return nil
+}
+
+// AddInternalFronts adds the Services that minato would create for internal Gateways, because clients connect to their
+// names. planned is the snapshot of Objects. It reports whether it has added any.
+func (s *Set) AddInternalFronts(planned *model.Snapshot) (added bool) {
+	for n, g := range planned.GatewayAPI.Gateways.All() {
+		name := model.FrontOf(n)
+		if !g.Internal() || len(g.Ports) == 0 || planned.Service(name) != nil {
+			continue
+		}
+		owner := metav1.OwnerReference{Kind: model.KindGateway, Name: n.Name, UID: "made-up", Controller: new(true)}
+		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name,
+			OwnerReferences: []metav1.OwnerReference{owner}}}
+		for _, port := range g.Ports {
+			for _, p := range port.WithUDP() {
+				svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{Name: p.Name(), Port: int32(p.Number),
+					Protocol: corev1.Protocol(strings.ToUpper(p.Protocol.String()))})
+			}
+		}
+		setDefaults(svc)
+		s.allocator.allocate(svc)
+		s.Objects, added = append(s.Objects, svc), true
+	}
+	return added
 }
 
 // reportPolicy warns of another vendor's object that is attached to a Gateway or a route. It may demand a login. The

@@ -53,6 +53,7 @@ type Set struct {
 	pods      map[string][]*pod    // by namespace
 	byLabel   map[label][]*pod
 	rights    rights
+	allocator *allocator
 	secrets   map[key]*object // the value is the Certificate that makes one; nil if it is in the files
 
 	writtenSecrets []*object

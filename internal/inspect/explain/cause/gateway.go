@@ -36,11 +36,17 @@ func (a Gateways) Reported(o model.ObjectRef) *model.Reported {
 func (a Gateways) Addresses(g *model.Gateway) []string {
 	all := slices.Clone(a.Reported(g.Ref).Addresses)
 	if s := a.Snapshot.Service(model.FrontOf(g.Ref.ObjectName)); s != nil && len(all) == 0 {
-		for _, addr := range s.LoadBalancerAddrs {
-			all = append(all, addr.String())
-		}
+		all = append(all, model.Strings(FrontAddrs(s))...)
 	}
 	return all
+}
+
+// FrontAddrs returns the addresses that a Service gives to its Gateway.
+func FrontAddrs(s *model.Service) []netip.Addr {
+	if s.IsInternalFront() {
+		return s.ClusterIPs
+	}
+	return s.LoadBalancerAddrs
 }
 
 // GatewayAddresses returns the addresses and host names of a Gateway in a running cluster.
@@ -184,7 +190,9 @@ func (a Gateways) Ranked(some []*model.Gateway, to explain.Destination, least in
 		fits[g] = a.Fit(g, to)
 	}
 	some = slices.DeleteFunc(slices.Clone(some), func(g *model.Gateway) bool { return fits[g] < least })
-	slices.SortStableFunc(some, func(g, h *model.Gateway) int { return cmp.Compare(fits[h], fits[g]) })
+	slices.SortStableFunc(some, func(g, h *model.Gateway) int { // a public name rarely means an internal Gateway
+		return cmp.Or(cmp.Compare(fits[h], fits[g]), model.CompareBool(g.Internal(), h.Internal()))
+	})
 	return some
 }
 

@@ -43,12 +43,18 @@ func (t *trace) toGateway() (done bool, err error) {
 	switch {
 	case len(resolved) > 0 && (a.Fit(resolved[0], t.to) >= cause.FitsRoute || !t.hasIngress(t.to)):
 		return true, t.enterGateway(resolved[0])
-	case t.hasIngress(t.to):
+	case t.hasIngress(t.to), t.needsClusterDNS(meant):
 		return false, nil
 	case len(meant) > 0 && meant[0].Served:
 		return true, t.enterGateway(meant[0])
 	}
 	return t.toOrphans(), nil
+}
+
+// needsClusterDNS reports whether a client in the cluster means an internal Gateway. No outside DNS leads there, so
+// assuming that the name resolves would hide a missing or wrong ExternalName Service.
+func (t *trace) needsClusterDNS(meant []*model.Gateway) bool {
+	return len(meant) > 0 && meant[0].Internal() && t.from.Kind != explain.FromLAN
 }
 
 // inCluster reports whether the destination has a name that only the cluster's DNS can answer for.
@@ -72,6 +78,11 @@ func (t *trace) nameToGateway() error {
 		least = cause.FitsAnyHost
 	}
 	meant, before := t.Gateways().ByHost(t.to, least), *t.r
+	if t.needsClusterDNS(meant) {
+		t.r.Advise("to give %s this name, create an ExternalName Service for %s", meant[0].Ref,
+			t.NameOf(model.FrontOf(meant[0].Ref.ObjectName)))
+		return nil
+	}
 	t.r.Verdict, t.r.Reason, t.r.Advice = "", "", nil
 	t.r.SetDiagnosis(model.Finding{})
 	if len(meant) > 0 && meant[0].Served {
@@ -101,8 +112,14 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 	front := a.Front(g)
 	l := a.ListenerFor(g, port, t.to.Protocol, t.to.Host())
 	byKernel := l != nil && !l.Protocol.Proxied()
-	if a.Own(g) && front != nil && len(front.LoadBalancerAddrs) > 0 && !t.Planned && (!t.Foreign || byKernel) {
-		addr := t.Pick(t.from.Origin, front.LoadBalancerAddrs)
+	if g.Internal() && front == nil && t.from.Kind == explain.FromLAN {
+		t.r.Drop(model.AddressInternal, "%s has only a ClusterIP, which only pods and nodes can reach", g.Ref)
+		adviseInternal(t.r)
+		return nil
+	}
+	followed := front.IsInternalFront() || !t.Planned && (!t.Foreign || byKernel)
+	if a.Own(g) && front != nil && len(cause.FrontAddrs(front)) > 0 && followed {
+		addr := t.Pick(t.from.Origin, cause.FrontAddrs(front))
 		if t.to.Name != "" {
 			t.r.Notef("assuming that %s resolves to %s, the address of %s",
 				t.to.Host(), addr, g.Ref)
@@ -115,6 +132,21 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 		t.leadsToGateway(g, front)
 	}
 	return nil
+}
+
+func adviseInternal(r *explain.Result) {
+	r.Advise("the parameter %s makes the Gateway internal; remove it, or attach the route to another Gateway too",
+		model.InternalKey)
+}
+
+// toPlannedGateway goes from the made-up Service of a Gateway straight to its listener, because manifests do not say
+// where the proxies run.
+func (t *trace) toPlannedGateway(s *model.Service, f model.Frontend) {
+	t.r.Kind = "" // no kernel has chosen a backend
+	t.r.Deliver("Service %s leads to its Gateway", s.Name)
+	if !t.Brief {
+		t.throughGateway(s, f)
+	}
 }
 
 // leadsToGateway checks the way to a Gateway that the connection was not followed to. front may be nil.

@@ -24,6 +24,10 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		adviseOutside(t.r, s)
 		return
 	}
+	if t.Planned && s.IsInternalFront() {
+		t.toPlannedGateway(s, f)
+		return
+	}
 	if t.LocalDNS && s.Name == t.DNS && (t.from.Node != "" || t.from.enters != nil) {
 		if t.r.Node = t.from.Node; t.r.Node == "" {
 			t.r.Node = t.from.enters.Name
@@ -215,6 +219,10 @@ func nodesOf(left []model.LeftOut) []string {
 
 // adviseOutside lists the addresses at which a Service can be reached from outside the cluster.
 func adviseOutside(r *explain.Result, s *model.Service) {
+	if s.IsInternalFront() {
+		adviseInternal(r)
+		return
+	}
 	for _, f := range s.Frontends {
 		switch f.Kind {
 		case model.NodePort:
