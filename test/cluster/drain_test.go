@@ -8,6 +8,7 @@ import (
 
 	"minato/internal/sys/netns/netnstest"
 	"minato/test/databases"
+	"minato/test/grpcguide"
 )
 
 // newWithFlannel returns a cluster of three nodes with Flannel, kube-proxy and CoreDNS.
@@ -32,9 +33,9 @@ func (c operated) installOldAgents(t *testing.T, flags ...string) (upgrade func(
 	return func() { setImage(c.agentImage() + ":latest") }
 }
 
-// TestDatabases shows which events end the connections to PostgreSQL and Redis, and which do not.
-func TestDatabases(t *testing.T) {
-	c := newWithFlannel(t, databases.Image)
+// TestLongConnections shows which events end the connections to PostgreSQL and Redis, and that gRPC is balanced.
+func TestLongConnections(t *testing.T) {
+	c := newWithFlannel(t, databases.Image, grpcguide.Image)
 	db, server := databases.Cluster{Kubectl: c.Kubectl, KubeProxy: *control}, c.Nodes[2]
 	start := func() { db.Start(t, func(content string) string { return c.write(t, "pods.yaml", content) }) }
 	if *control {
@@ -43,10 +44,12 @@ func TestDatabases(t *testing.T) {
 		db.KillNode(t, func() { server.SwitchOff(t) })
 		return
 	}
+	c.Kubectl(t, "apply", "--server-side", gatewayCRDs(t))
 	upgrade := c.installOldAgents(t)
 	start()
 	upgrade()
 	db.ExpectOpen(t, "an upgrade of the agents")
+	t.Run("gRPC", c.testGRPC)
 	db.RollOut(t)
 
 	server.Run(t, systemctlPath, "stop", "kubelet")

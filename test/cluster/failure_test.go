@@ -14,7 +14,7 @@ import (
 )
 
 var control = flag.Bool("control", false,
-	"TestNodeFailure and TestDatabases use kube-proxy and CoreDNS, and only print what fails")
+	"TestNodeFailure and TestLongConnections use kube-proxy and CoreDNS, and only print what fails")
 
 // TestNodeFailure switches off a node while clients use the Services. Everything that begins more than a second later
 // succeeds, although the API does not know yet that the node is gone.

@@ -4,8 +4,8 @@
 // with the nodes node1, node2 and node3.
 //
 // The namespaces Drained and Plain have the same pods, but only the Service of the first has a drain timeout, of 0s.
-// Each has 100 clients: psql and redis-cli, of which half write and half only wait. The tests log the times. They fail
-// if a client does not notice, or if one loses its connection too early.
+// Each has 100 clients: psql, redis-cli and redis-benchmark. Half write, and half only wait. The tests log the times,
+// and fail if a client does not notice, or if one loses its connection too early.
 package databases
 
 import (

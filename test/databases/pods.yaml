@@ -14,7 +14,7 @@ data:
     postgres -F -h '*' -k /tmp -c client_connection_check_interval=500 &
     wait
   # Each client that ends adds the time and its last words to /tmp/ended. An idle psql does not watch its socket, so it
-  # waits in a query after LISTEN.
+  # waits in a query after LISTEN. An idle redis-cli would give up by its own TCP keepalive, within 30 s.
   connect: |
     client() { words=$("$@" 2>&1 >/dev/null); echo $EPOCHREALTIME $words >>/tmp/ended; }
     printf '%s\n' 'SELECT pg_advisory_lock_shared(1);' 'INSERT INTO orders VALUES (now()) \watch 0.5' >/tmp/write.sql
@@ -24,7 +24,7 @@ data:
       client psql -h db -f /tmp/write.sql &
       client psql -h db -c 'SELECT pg_advisory_lock_shared(1)' -c 'LISTEN orders' -c 'SELECT pg_sleep(3600)' &
       client redis-cli -h db -r 7200 -i 0.5 INCR orders &
-      client redis-cli -h db BLPOP jobs 3600 &
+      client redis-benchmark -h db -c 1 -n 1 --csv BLPOP jobs 3600 &
     done
   # On a server: the sessions that hold a lock in PostgreSQL, and the other clients of Redis.
   count: |
