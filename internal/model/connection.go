@@ -24,7 +24,7 @@ type Connection struct {
 	ID uint32 // in conntrack, or in the HTTP proxy
 
 	// The connections of the HTTP proxy lack these.
-	PortName                 string
+	Via                      Frontend
 	Client, Frontend, SeenAs netip.AddrPort
 	Answered                 bool // it is one of TCP, and its backend has answered the SYN
 }

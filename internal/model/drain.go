@@ -26,8 +26,9 @@ type Drains struct {
 // drain is the state of one Service.
 type drain struct {
 	timeout   *time.Duration
-	annotated time.Time // when the timers of unknown backends have started
-	retimed   time.Time // when timeout got its value
+	annotated time.Time  // when the timers of unknown backends have started
+	unknownAt []Frontend // where connections to unknown backends count as the Service's own; see watch
+	retimed   time.Time  // when timeout got its value
 	used      map[BackendKey]*Backend
 	unused    map[BackendKey]departure
 	down      map[BackendKey]departure // not serving, or removed while their node was a suspect
@@ -64,6 +65,9 @@ func (all *Drains) Update(next *Snapshot, now time.Time) {
 			all.sharing[c.Name] = true
 		}
 		d := cmp.Or(all.services[c.Name], new(drain))
+		if d.timeout == nil && c.New.DrainTimeout != nil {
+			d.watch(c, all.seen.Revision == 0, now)
+		}
 		d.updateUnused(c.New, next.Node, now)
 		if !all.keepDead {
 			d.updateDown(c, all.nodes, now)
@@ -76,14 +80,25 @@ func (all *Drains) Update(next *Snapshot, now time.Time) {
 	all.seen = next
 }
 
+// watch starts the timers of the backends that have left before the annotation or this process came. Conntrack does not
+// say whose the removed ones were, and an address may still have the connections of its former Service. So a tenant
+// cannot end those by taking over an external address, or by creating a Service.
+func (d *drain) watch(c ServiceChange, starting bool, now time.Time) {
+	d.annotated, d.unused, d.used = now, map[BackendKey]departure{}, map[BackendKey]*Backend{}
+	for b := range c.New.AllBackends() {
+		d.used[b.Key()] = b
+	}
+	d.unknownAt = slices.DeleteFunc(slices.Clone(c.New.Frontends), func(f Frontend) bool {
+		return !starting && (f.Kind.External() || c.Old == nil || !slices.Contains(c.Old.Frontends, f))
+	})
+}
+
 func (d *drain) updateUnused(s *Service, n *Node, now time.Time) {
 	switch {
 	case s.DrainTimeout == nil:
 		d.timeout, d.used, d.unused = nil, nil, nil
 		return
-	case d.timeout == nil:
-		d.annotated, d.retimed, d.unused = now, now, map[BackendKey]departure{}
-	case *d.timeout != *s.DrainTimeout:
+	case d.timeout == nil || *d.timeout != *s.DrainTimeout:
 		d.retimed = now
 	}
 	used := s.BackendsInUse(n)
@@ -97,6 +112,9 @@ func (d *drain) updateUnused(s *Service, n *Node, now time.Time) {
 	}
 	d.timeout, d.used = s.DrainTimeout, used
 }
+
+// down reports whether a backend is not serving. Slices that mirror Endpoints only have the condition Ready.
+func (b *Backend) down() bool { return !b.Serving || !b.Ready && !b.Terminating }
 
 // updateDown also remembers removed backends, because a database's operator may move its label before the node counts
 // as dead.
@@ -116,18 +134,18 @@ func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
 	}
 	if c.Old != nil && len(nodes)+len(d.down) > 0 {
 		for b := range c.Old.AllBackends() {
-			if _, suspect := nodes[b.NodeName]; suspect || !b.Serving {
+			if _, suspect := nodes[b.NodeName]; suspect || b.down() {
 				note(b, true) // unless the loops below find it again
 			}
 		}
 	}
 	for b := range c.New.AllBackends() {
-		if !b.Serving {
+		if b.down() {
 			note(b, false)
 		}
 	}
 	for b := range c.New.AllBackends() {
-		if b.Serving && len(d.down) > 0 {
+		if !b.down() && len(d.down) > 0 {
 			delete(d.down, b.Key())
 		}
 	}
@@ -221,7 +239,7 @@ func (all *Drains) Swept(services map[ServiceName]*Service, at time.Time) {
 func (all *Drains) Ending(c Connection) Ending {
 	e := all.known(c.Service, c.BackendKey)
 	if d := all.services[c.Service]; d != nil && d.timeout != nil && d.used[c.BackendKey] == nil {
-		if _, known := d.unused[c.BackendKey]; !known { // it was gone before the annotation or this process came
+		if _, known := d.unused[c.BackendKey]; !known && (c.Via == Frontend{} || slices.Contains(d.unknownAt, c.Via)) {
 			e = e.or(d.timedOut(departure{since: d.annotated}))
 		}
 	}
@@ -246,7 +264,7 @@ func (all *Drains) known(service ServiceName, key BackendKey) (e Ending) {
 // say which of them it has gone through, so it stays if one of them keeps the backend.
 func (all *Drains) ofShares(c Connection) (e Ending) {
 	var keeping []ServiceShare
-	for _, share := range all.seen.Service(c.Service).Shares[c.PortName] {
+	for _, share := range all.seen.Service(c.Service).Shares[c.Via.PortName] {
 		switch own := all.known(share.Service, c.BackendKey); {
 		case share.Target == nil:
 		case own.Reason == "":

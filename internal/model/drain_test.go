@@ -16,6 +16,7 @@ type drainWorld struct {
 	peers      []Peer
 	drains     *Drains
 	held       bool
+	via        Frontend // of the connections
 }
 
 func drainBackend(name string) netip.AddrPort {
@@ -40,6 +41,8 @@ func (w *drainWorld) do(word string) {
 		w.service.DrainTimeout = &timeout
 	case word == "unannotated":
 		w.service.DrainTimeout = nil
+	case word == "exposed":
+		w.service.Frontends = append(slices.Clip(w.service.Frontends), w.via)
 	case word == "local":
 		w.service.InternalTrafficPolicy = Local
 	case word == "restart", word == "keep":
@@ -95,7 +98,7 @@ func (w *drainWorld) play(script string, through ServiceName) (ended string, swe
 		due := w.drains.Due(now, func(ServiceName) bool { return w.held })
 		sweeps += min(len(due), 1)
 		open = slices.DeleteFunc(open, func(b Backend) bool {
-			e := w.drains.Ending(Connection{Service: through, BackendKey: b.Key()})
+			e := w.drains.Ending(Connection{Service: through, Via: w.via, BackendKey: b.Key()})
 			if due[through] == nil || !e.Due(now) {
 				return false
 			}
@@ -127,6 +130,7 @@ func TestConnectionsEndWhenTwoWitnessesAgree(t *testing.T) {
 	for _, c := range []struct{ name, script, at string }{
 		{"the API is the later witness", "10 a~silent, 60 a:Unknown a=unready", "60"},
 		{"the heartbeats are the later one", "10 a~silent, 16 a:Unknown a=unready", "40"},
+		{"a mirrored endpoint is not ready", "10 a~silent, 60 a:Unknown a=mirrored", "60"},
 		{"the endpoint is last", "10 a~silent, 60 a:Unknown, 65 a=unready", "65"},
 		{"the label has moved meanwhile", "10 a~silent, 25 a=removed, 60 a:Unknown", "60"},
 		{"a heartbeat restarts the timer", "10 a~silent a:Unknown a=unready, 39 a~fit, 41 a~silent", "71"},
@@ -205,5 +209,21 @@ func TestAnOrdinaryServiceLeavesNoDrainState(t *testing.T) {
 	w.play("0 a=ready b=unready, 5 a~silent, 6 a=removed b=removed, 9 a~fit", w.service.Name)
 	if len(w.drains.services)+len(w.drains.nodes) > 0 {
 		t.Errorf("left: %v %v", w.drains.services, w.drains.nodes)
+	}
+}
+
+// A connection to a backend that the Service never had at this address may be that of the address's former Service.
+func TestUnknownBackendsAtAnExternalAddress(t *testing.T) {
+	for script, want := range map[string]string{
+		"0 a=ready, 1 a=removed, 2 0s restart, 10 exposed b=ready, 20 b=removed": "",
+		"0 a=ready, 1 a=removed, 10 exposed, 20 0s":                              "",
+		"0 a=ready exposed, 1 a=unready, 20 0s":                                  "a at 20: drain_timeout",
+		"0 a=ready exposed 9s, 1 a=removed, 5 restart":                           "a at 14: drain_timeout",
+	} {
+		w := newDrainWorld()
+		w.via = Frontend{Addr: netip.MustParseAddrPort("192.0.2.1:80"), Protocol: TCP, Kind: LoadBalancer}
+		if got, _ := w.play(script, w.service.Name); got != want {
+			t.Errorf("%s: ended %q, want %q", script, got, want)
+		}
 	}
 }

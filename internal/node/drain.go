@@ -41,7 +41,7 @@ func (n *Node) Ended() (all []flows.Tracked) {
 	for _, e := range n.drainer.History() {
 		if e.Frontend.IsValid() {
 			all = append(all, flows.Tracked{Protocol: e.Protocol, Client: e.Client, To: e.Frontend, Backend: e.Backend,
-				SeenAs: e.SeenAs, State: flows.Ended, Ending: e.Ending,
+				SeenAs: e.SeenAs, State: flows.Ended, Service: e.Service, Ending: e.Ending,
 				LeftSeconds: int((drainer.HistoryTime - time.Since(e.At)).Seconds())})
 		}
 	}

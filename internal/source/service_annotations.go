@@ -23,7 +23,7 @@ func drainTimeout(s *model.Service, annotations map[string]string, w *warnings) 
 	switch timeout, err := time.ParseDuration(strings.TrimSpace(text)); {
 	case err != nil || timeout < 0:
 		why = model.ValueInvalid.Findingf("%.40q is not a duration of zero or more", text).
-			Fixf("write a number with a unit, such as 0s, 30s or 5m")
+			Fixf("write a number with a unit (ms, s, m or h), such as 0s or 5m")
 	case s.Headless, s.Type == model.TypeExternalName:
 		why = model.SettingIgnored.With("the Service has no ClusterIP, so its clients connect to the backends directly",
 			"let them use a Service with a ClusterIP, and annotate that one")

@@ -83,7 +83,7 @@ const (
 	// gather joins the changes of one event, such as an endpoint that moves to another EndpointSlice.
 	gather = 100 * time.Millisecond
 	retry  = time.Second
-	// Sweeps take one part in share of the time. After a quiet time, they may take burst without a pause.
+	// Lists take one part in share of the time. After a quiet time, they may take burst without a pause.
 	share = 25
 	burst = time.Second
 )
@@ -100,8 +100,8 @@ func (d *Drainer) Run(ctx context.Context) error {
 			_ = wake.Sleep(ctx, retry) // the loop sees whether ctx has ended
 			continue
 		}
-		err := d.sweep(ctx, start)
-		paidUntil = paidUntil.Add(share * time.Since(start))
+		listing, err := d.sweep(ctx, start)
+		paidUntil = paidUntil.Add(share * listing)
 		if err != nil && ctx.Err() == nil {
 			d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
 			_ = wake.Sleep(ctx, retry)
@@ -130,19 +130,20 @@ func (d *Drainer) awaitTimer(ctx context.Context) bool {
 	}
 }
 
-// sweep lists each Table once for all Services that are due.
-func (d *Drainer) sweep(ctx context.Context, now time.Time) (err error) {
+// sweep lists each Table once for all Services that are due, and returns how long the lists took.
+func (d *Drainer) sweep(ctx context.Context, now time.Time) (listing time.Duration, err error) {
 	d.mu.Lock()
 	due, node := d.drains.Due(now, d.held), d.drains.Snapshot().Node
 	d.mu.Unlock()
 	for i := 0; i < len(d.cfg.Tables) && len(due) > 0; i++ {
-		t := d.cfg.Tables[i]
+		t, start := d.cfg.Tables[i], time.Now()
 		var found []model.Connection
 		err = errors.Join(err, t.List(due, node, func(c model.Connection) {
 			if d.Ending(c).Due(now) {
 				found = append(found, c)
 			}
 		}))
+		listing += time.Since(start)
 		if len(found) > 0 && d.awaitRound(ctx) {
 			err = errors.Join(err, d.end(t, found, due, now))
 		}
@@ -152,7 +153,7 @@ func (d *Drainer) sweep(ctx context.Context, now time.Time) (err error) {
 		defer d.mu.Unlock()
 		d.drains.Swept(due, now)
 	}
-	return err
+	return listing, err
 }
 
 // awaitRound waits for Publish if a round is under way. That round may have programmed a new backend, which would look

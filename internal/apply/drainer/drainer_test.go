@@ -121,9 +121,9 @@ func TestABackendThatIsProgrammedButNotPublishedKeepsItsConnections(t *testing.T
 	run(t, func(w *world) {
 		w.program("shop", 1)()
 		publish := w.program("shop", 2)
-		w.expectOpen(time.Second, 1, 2)
+		w.expectOpen(time.Minute, 1, 2)
 		publish()
-		w.expectOpen(2*time.Second, 2)
+		w.expectOpen(time.Second, 2) // the wait has cost no credit
 	})
 }
 

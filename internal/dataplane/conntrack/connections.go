@@ -22,20 +22,20 @@ func Connections(ns netns.NS, services map[model.ServiceName]*model.Service, nod
 	defer conn.Close()
 	type port struct {
 		service model.ServiceName
-		name    string
+		via     model.Frontend
 	}
 	t, to := portFilter{conn, map[uint16]bool{}}, map[destination]port{}
 	for _, s := range services {
 		for _, f := range s.Frontends {
 			t.ports[f.Addr.Port()] = true
 			for _, d := range destinations(f, node) {
-				to[d] = port{s.Name, f.PortName}
+				to[d] = port{s.Name, f}
 			}
 		}
 	}
 	return findFlows(ns, t, to, has, func(p port, f nfnl.Flow) {
 		if protocol := model.Protocol(f.Protocol); f.ReplySrc != f.Dst && !nfnl.Closed(f.State) {
-			yield(model.Connection{Service: p.service, PortName: p.name, ID: f.ID, Client: f.Src, Frontend: f.Dst,
+			yield(model.Connection{Service: p.service, Via: p.via, ID: f.ID, Client: f.Src, Frontend: f.Dst,
 				BackendKey: model.BackendKey{Backend: f.ReplySrc, Protocol: protocol}, SeenAs: f.ReplyDst,
 				Answered: protocol == model.TCP && f.State != nfnl.SYNSent})
 		}

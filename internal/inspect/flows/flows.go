@@ -26,8 +26,11 @@ type Tracked struct {
 	SeenAs      netip.AddrPort // the client, as the backend sees it
 	State       string
 	LeftSeconds int
-	Closed      bool         // by its own ends
-	Ending      model.Ending // only in the state Ended
+	Closed      bool // by its own ends
+
+	// These are set in the state Ended. Another Service may have the address by now.
+	Service model.ServiceName
+	Ending  model.Ending
 }
 
 // Ended is the state of a connection that minato has ended. The kernel no longer tracks it.
@@ -127,7 +130,7 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 		}
 		f, ok = x.frontends[address{netip.AddrPortFrom(any, t.To.Port()), t.Protocol}]
 	}
-	if !ok {
+	if !ok || t.State == Ended && t.Service != f.service.Name {
 		return Flow{}, false
 	}
 	flow = Flow{
@@ -153,7 +156,7 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 		flow.BackendPod, flow.BackendNode = b.Target, b.NodeName
 	}
 	flow.Reason = x.reason(f, n, scope, t)
-	flow.Connection = model.Connection{Service: f.service.Name, PortName: f.PortName,
+	flow.Connection = model.Connection{Service: f.service.Name, Via: f.Frontend,
 		BackendKey: model.BackendKey{Backend: t.Backend, Protocol: t.Protocol}}
 	return flow, true
 }
@@ -176,15 +179,19 @@ func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Tracked) 
 		c = choose(f, n, scope)
 		x.chosen[key] = c
 	}
+	state := "still open, but"
+	if t.Closed {
+		state = "closed, and"
+	}
 	switch why, left := c.left[t.Backend]; {
 	case len(c.clients) > 0 && !model.Within(c.clients, t.Client.Addr()):
-		return "still open, but spec.loadBalancerSourceRanges now excludes the client"
+		return state + " spec.loadBalancerSourceRanges now excludes the client"
 	case c.backends[t.Backend]:
 		return c.reason
 	case left:
-		return "still open, but its backend is " + why.String()
+		return state + " its backend is " + why.String()
 	}
-	return "still open, but its backend is no longer an endpoint"
+	return state + " its backend is no longer an endpoint"
 }
 
 func choose(f frontend, n *model.Node, scope model.Scope) *choice {

@@ -78,10 +78,14 @@ func (all *Sockets) List(services map[model.ServiceName]*model.Service, _ *model
 	return nil
 }
 
-// End closes connections. Their requests and tunnels then fail, as if the backend had reset them.
+// End resets connections. Their requests and tunnels then fail.
 func (all *Sockets) End(connections []model.Connection) error {
 	for _, c := range connections {
-		if s, open := all.remove(c.Service, c.ID); open {
+		s, open := all.remove(c.Service, c.ID)
+		if tcp, ok := s.Conn.(*net.TCPConn); ok {
+			_ = tcp.SetLinger(0) // queued writes must not reach the old backend; an error says that it is closed
+		}
+		if open {
 			s.Close()
 		}
 	}
