@@ -10,6 +10,10 @@ import (
 // Its endpoints say which nodes have a live agent.
 const AgentServiceName = "minato-agent"
 
+// MaxHeartbeatNodes is how many nodes a cluster can have with heartbeats, because each agent sends them to all others.
+// Above that, only the conditions of the Nodes say which of them work.
+const MaxHeartbeatNodes = 100
+
 // electionCandidates is how many agents stand for election.
 const electionCandidates = 5
 

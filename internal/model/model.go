@@ -259,6 +259,8 @@ type Service struct {
 	LoadBalancerHosts     []string     // the host names in it
 	GatewayUID            string       // of the Gateway that owns it, see FrontOf; usually empty
 	Findings              Findings     // parts that package source could not use, worded for the user
+	// DirectReturn says that DirectAnnotation is set, and that the Service's own settings allow it.
+	DirectReturn bool
 	// DrainTimeout is the value of DrainAnnotation; nil without one.
 	DrainTimeout *time.Duration
 	// GatewayAnnotations are all its annotations, but only with GatewayUID: the leader keeps them as the Gateway says.
@@ -412,6 +414,7 @@ type Peer struct {
 	NodeName string
 	State    PeerState
 	Links    *LANLinks // nil unless one of them is down, and all agents know that
+	Spreads  bool      // its node has the rules for direct server return, or gets them when a Service asks
 }
 
 // PeerState says whether an agent may announce addresses.

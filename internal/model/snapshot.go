@@ -99,6 +99,9 @@ func (s *Snapshot) ServicesIn(namespace string) iter.Seq[*Service] {
 // Nodes iterates over all nodes of the cluster in the order of their names.
 func (s *Snapshot) Nodes() iter.Seq[*Node] { return s.nodes.Values() }
 
+// NodeCount returns the number of nodes.
+func (s *Snapshot) NodeCount() int { return s.nodes.Len() }
+
 // NodeNamed finds a node of the cluster by name; nil if there is none.
 func (s *Snapshot) NodeNamed(name string) *Node {
 	n, _ := s.nodes.Get(name)

@@ -100,6 +100,7 @@ func (s *Service) attributes() string {
 	add(len(s.LoadBalancer.Addrs) > 0, "asks=%v", s.LoadBalancer.Addrs)
 	add(s.LoadBalancer.Pool != "", "asksPool=%s", s.LoadBalancer.Pool)
 	add(s.LoadBalancer.Sharing != "", "sharing=%s", s.LoadBalancer.Sharing)
+	add(s.DirectReturn, "directServerReturn")
 	add(s.LoadBalancer.Last, "last-address")
 	add(len(s.LoadBalancerAddrs) > 0, "loadBalancerAddrs=%v", s.LoadBalancerAddrs)
 	add(len(s.Silent) > 0, "silent=%v", s.Silent)

@@ -62,7 +62,7 @@ func Service(o *corev1.Service) *ServiceObject {
 	if s.Proxied = len(s.ClusterIPs) > 0 && !other; s.Proxied {
 		s.Frontends = frontends(s, balancers, externalIPs(s, spec.ExternalIPs, &w))
 	}
-	s.DrainTimeout = drainTimeout(s, o.Annotations, &w)
+	s.DrainTimeout, s.DirectReturn = drainTimeout(s, o.Annotations, &w), directReturn(s, o.Annotations, &w)
 	s.Findings = w.all()
 	return out
 }

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"strconv"
 	"strings"
 	"time"
 
@@ -34,4 +35,22 @@ func drainTimeout(s *model.Service, annotations map[string]string, w *warnings) 
 	}
 	w.ignoreAnnotation(model.DrainAnnotation, why)
 	return nil
+}
+
+func directReturn(s *model.Service, annotations map[string]string, w *warnings) bool {
+	text, given := annotations[model.DirectAnnotation]
+	if !given {
+		return false
+	}
+	var why model.Finding
+	on, err := strconv.ParseBool(strings.TrimSpace(text))
+	if err != nil {
+		why = model.ValueInvalid.Findingf("%.40q is not a boolean", text).Fixf(`write "true" or "false"`)
+	} else if on {
+		why = s.DirectObstacle()
+	}
+	if why.Text != "" {
+		w.ignoreAnnotation(model.DirectAnnotation, why)
+	}
+	return on && why.Text == ""
 }

@@ -29,3 +29,24 @@ func TestTheDrainTimeoutWorksOrIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestDirectServerReturnWorksOrIsReported(t *testing.T) {
+	for finding, change := range map[string]func(*corev1.Service){
+		"":                            func(*corev1.Service) {},
+		`"yes" is not a boolean`:      func(o *corev1.Service) { o.Annotations[model.DirectAnnotation] = "yes" },
+		"of type LoadBalancer":        func(o *corev1.Service) { o.Spec.Type = corev1.ServiceTypeNodePort },
+		"is Cluster; set it to Local": func(o *corev1.Service) { o.Spec.ExternalTrafficPolicy = "Cluster" },
+		"session affinity":            func(o *corev1.Service) { o.Spec.SessionAffinity = corev1.ServiceAffinityClientIP },
+		"only for TCP ports":          func(o *corev1.Service) { o.Spec.Ports = o.Spec.Ports[:1] },
+	} {
+		o := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1", Type: corev1.ServiceTypeLoadBalancer,
+			ExternalTrafficPolicy: "Local", Ports: []corev1.ServicePort{{Port: 53, Protocol: "UDP"}, {Port: 53}}}}
+		o.Annotations = map[string]string{model.DirectAnnotation: "True\r\n"}
+		change(o)
+		s := Service(o)
+		found := strings.Join(s.Findings.Texts(), "\n")
+		if works := finding == ""; s.DirectReturn != works || works != (found == "") || !strings.Contains(found, finding) {
+			t.Errorf("%q: got %t and %q", finding, s.DirectReturn, found)
+		}
+	}
+}

@@ -146,13 +146,12 @@ func (f *findings) checkJobs(s Status) {
 	if len(leaders)+len(s.leaderless) > 0 {
 		f.check("leaders", few(leaders), checklist.Fail, "if this persists, see the logs of these pods", s.leaderless...)
 	}
-	const mostHeartbeats = 100
 	switch sending := senders(s.Pods); {
 	case len(sending) > 0:
 		f.check("heartbeats", "all are received, among "+plural.Of(len(sending), "agent"), checklist.Warn,
 			fmt.Sprintf("check the nodes, that UDP port %d is open between them, and that all agents have the same key",
 				model.HeartbeatPort), unheard(s.Pods)...)
-	case agents > 1 && agents <= mostHeartbeats:
+	case agents > 1 && agents <= model.MaxHeartbeatNodes:
 		f.add("heartbeats", checklist.Warn,
 			"with up to 100 nodes, create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",
 			"the agents send no heartbeats, so traffic leaves a failed node only when it becomes NotReady")

@@ -1,6 +1,7 @@
 // Package announce plans which nodes announce each load balancer address, with the reason why every other node does
 // not. reach.go finds the nodes that can serve an address. Each of them advertises it by BGP (routes.go), and one of
-// them is chosen to announce it on the LAN (choice.go).
+// them is chosen to announce it on the LAN (choice.go). With direct server return, that node spreads the connections
+// over the others (spread.go).
 //
 // On the LAN, an address has one announcer at a time, because all its traffic goes to the node that answers for it.
 // The announcer is chosen by rendezvous hashing. So every node comes to the same result by itself, and when a node
@@ -48,6 +49,8 @@ const (
 	NoPeer                            // the node has no session with a peer that should get the address
 	NoNetwork                         // the node has the condition NetworkUnavailable
 	NoCarrier                         // the links on which the node would announce the address are down
+	NoSpreading                       // its heartbeats do not say that it takes part in direct server return
+	OtherSubnet                       // packets cannot be passed to it by MAC address
 )
 
 var reasons = [...]string{
@@ -74,6 +77,8 @@ var reasons = [...]string{
 	NoPeer:          "the node has no BGPPeer for this address and its IP family",
 	NoNetwork:       "node condition NetworkUnavailable",
 	NoCarrier:       "its link for this address has no carrier",
+	NoSpreading:     "its agent is too old or still starting, or its kernel cannot pass packets on",
+	OtherSubnet:     "the node is on another subnet",
 }
 
 func (r Reason) String() string { return reasons[r] }

@@ -17,10 +17,6 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// mostHeartbeats is how many nodes a cluster can have with heartbeats, because each agent sends them to all others.
-// Above that, only the conditions of the Nodes say which of them work.
-const mostHeartbeats = 100
-
 // HeartbeatKey reads the key that all agents share; nil if there is none.
 func (c Config) HeartbeatKey() ([]byte, error) {
 	if c.HeartbeatKeyFile == "" {
@@ -111,7 +107,7 @@ func (a *agent) members() func() []heartbeat.Member {
 			if len(n.Addrs) > 0 {
 				l.all = append(l.all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], Away: !n.Ready})
 			}
-			if len(l.all) > mostHeartbeats {
+			if len(l.all) > model.MaxHeartbeatNodes {
 				l.all = nil
 				break
 			}

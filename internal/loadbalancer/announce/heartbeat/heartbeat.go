@@ -33,7 +33,8 @@
 //	32       HMAC-SHA256 of everything before it, with the key that all agents share
 //
 // While a link of the sender is down, the version is 3, and a zero byte and model.LANLinks as JSON follow the name.
-// Older agents would discard such a message. So only those get it whose own numbers have the highest bit set.
+// Older agents would discard such a message. So only those get it whose own numbers have the highest bit set. The next
+// bit says that the sender takes part in direct server return. It is never cleared, so the numbers still grow.
 //
 // A message is accepted if it comes from the address and port of the member that it names, has the right signature, and
 // is new: it echoes the receiver's session, and its number is greater than the last one. So a recorded message is
@@ -219,6 +220,7 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	}
 	now := h.hearing.judge(h.now(), to)
 	h.addLinks(now.Peers)
+	h.addSpreads(now.Peers)
 	changed := !slices.Equal(now.Peers, h.reported.Peers) || now.Connected != h.reported.Connected ||
 		now.Doubtful != h.reported.Doubtful
 	h.reported = now

@@ -1,0 +1,23 @@
+package model
+
+import "slices"
+
+// DirectAnnotation of a LoadBalancer Service asks for direct server return: the node that announces its address spreads
+// the TCP connections over the nodes with endpoints, which reply directly.
+const DirectAnnotation = "minato.io/direct-server-return"
+
+// DirectObstacle says why the Service's own settings rule out direct server return. It is zero if they allow it.
+func (s *Service) DirectObstacle() Finding {
+	switch {
+	case s.Type != TypeLoadBalancer || !s.Proxied:
+		return SettingIgnored.Findingf("it is only for a Service of type LoadBalancer that minato proxies")
+	case s.ExternalTrafficPolicy != Local:
+		return SettingIgnored.With("externalTrafficPolicy is Cluster", "set it to Local")
+	case s.SessionAffinity > 0:
+		return SettingIgnored.With("session affinity needs all connections of a client on one node",
+			"remove the annotation or the affinity")
+	case !slices.ContainsFunc(s.Ports, func(p Port) bool { return p.Protocol == TCP }):
+		return SettingIgnored.Findingf("it is only for TCP ports")
+	}
+	return Finding{}
+}
