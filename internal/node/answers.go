@@ -66,6 +66,9 @@ func (n *Node) Problems() (all []Problem) {
 	if n.proxy != nil {
 		add(n.proxy.Name(), n.proxy.Problem())
 	}
+	if n.direct != nil {
+		add(n.direct.Name(), n.direct.Problem())
+	}
 	for _, s := range n.speakers {
 		add(s.Name(), s.Problem())
 	}
@@ -233,7 +236,14 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 }
 
 // Diff compares the node's kernel with the plan.
-func (n *Node) Diff(ctx context.Context) ([]string, error) { return n.proxy.Diff(ctx) }
+func (n *Node) Diff(ctx context.Context) ([]string, error) {
+	lines, err := n.proxy.Diff(ctx)
+	if err != nil || n.direct == nil {
+		return lines, err
+	}
+	more, err := n.direct.Diff()
+	return append(lines, more...), err
+}
 
 // connections reads the kernel's connection counters.
 func (n *Node) connections(only model.ServiceName) ([]show.Connection, error) {

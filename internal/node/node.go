@@ -34,6 +34,7 @@ import (
 	"minato/internal/dataplane/localhost"
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/loadbalancer/announce/bgp"
+	"minato/internal/loadbalancer/announce/direct"
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/loadbalancer/announce/relay"
 	healthserver "minato/internal/loadbalancer/health/server"
@@ -99,6 +100,7 @@ type LoadBalancer struct {
 	Outlived    bool                                // the node goes on forwarding after this process has ended
 	IsNode      func(net.HardwareAddr) bool         // see lan.Config
 	AwaitTurn   func(context.Context) (done func()) // see bgp.Config
+	SetSpreads  func()                              // of the node's heartbeats; nil without them
 	// SessionChanged records an Event about a BGP session. It must not block, and may be nil.
 	SessionChanged func(peer model.ConfigObject, s status.Session)
 }
@@ -137,6 +139,7 @@ type Node struct {
 	loopback *localhost.Server
 	speakers []*lan.Speaker
 	bgp      *bgp.Speaker
+	direct   *direct.Applier
 	ingress  *proxy.Server
 	health   *healthserver.Server
 }
@@ -195,6 +198,9 @@ func (n *Node) connect() error {
 			return err
 		}
 		programmers, metrics = append(programmers, hooked{n.proxy, cfg.Proxy.BeforeProgram}), append(metrics, n.proxy)
+	}
+	if n.direct != nil {
+		programmers = append(programmers, n.direct)
 	}
 	if cfg.Proxy != nil && cfg.Proxy.Settings != nil {
 		openings, err := firewall.New(n.netns, n.proxy.Commit, cfg.Log)
@@ -278,6 +284,9 @@ func (n *Node) announcers() (all []apply.Publisher, err error) {
 		}
 		n.close = append(n.close, r.Close)
 		all = append(all, r)
+		if err := n.openDirect(); err != nil {
+			return nil, err
+		}
 	}
 	for _, addr := range []netip.Addr{cfg.Node.Addr(false), cfg.Node.Addr(true)} {
 		if !addr.IsValid() {

@@ -205,7 +205,7 @@ func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswrite
 		c.Ingress.Dial = u.policies.Dialer(netns.At(n.Netns))
 	}
 	if n.Heartbeat != nil {
-		c.Metrics = append(c.Metrics, n.Heartbeat)
+		c.Metrics, c.LoadBalancer.SetSpreads = append(c.Metrics, n.Heartbeat), n.Heartbeat.SetSpreads
 	}
 	if u.cfg.Host { // metrics need no password, and others use the machine's network
 		c.MetricsAddrs = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}

@@ -35,6 +35,7 @@ import (
 	"minato/internal/dataplane/firewall"
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/dataplane/reset"
+	"minato/internal/loadbalancer/announce/direct"
 	"minato/internal/loadbalancer/announce/heartbeat"
 	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
@@ -236,6 +237,9 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	if a.Components.LoadBalancer {
 		c.LoadBalancer = &node.LoadBalancer{WarnOutside: true, Outlived: true, SessionChanged: a.warnings.RecordSession,
 			AwaitTurn: a.awaitTurn}
+		if a.heartbeat != nil {
+			c.LoadBalancer.SetSpreads = a.heartbeat.SetSpreads
+		}
 	}
 	if a.Components.Ingress {
 		c.Ingress = &node.Ingress{Settings: a.Ingress, Shared: true, FrontPorts: statuswriter.FrontPorts, Grace: drainTime,
@@ -324,5 +328,5 @@ func Cleanup(ctx context.Context) error {
 	}
 	defer dataplane.Close()
 	return errors.Join(reset.Remove(netns.NS{}, dataplane), dataplane.Remove(ctx), relay.Remove(netns.NS{}),
-		firewall.Remove(ctx, netns.NS{}))
+		direct.Remove(netns.NS{}, dataplane.Commit), firewall.Remove(ctx, netns.NS{}))
 }

@@ -156,6 +156,13 @@ func Random(n uint32, dst Reg) Expr {
 		u32(unix.NFTA_NG_TYPE, unix.NFT_NG_RANDOM), u32(unix.NFTA_NG_OFFSET, 0))
 }
 
+// Hash replaces some bytes, from a register on, by their hash below n. It is the same on machines of one byte order.
+func Hash(r Reg, length, n uint32) Expr {
+	const seed = 1 // without one, each rule would get its own
+	return expr("hash", u32(unix.NFTA_HASH_SREG, r), u32(unix.NFTA_HASH_DREG, r), u32(unix.NFTA_HASH_LEN, length),
+		u32(unix.NFTA_HASH_MODULUS, n), u32(unix.NFTA_HASH_SEED, seed))
+}
+
 // HashedRandom is Random for kernels without numgen. The hash only scales a random word. With the source port in its
 // place, a client with a fixed port would always get the same number.
 func HashedRandom(n uint32, dst Reg) []Expr {

@@ -2,6 +2,8 @@
 
 package nfnl
 
+import "golang.org/x/sys/unix"
+
 // Header describes the IP header of a family.
 type Header struct {
 	AddrType                 Type
@@ -24,6 +26,20 @@ func (h Header) LoadSource(dst Reg) Expr { return Payload(NetworkHeader, h.Sourc
 // LoadDestination loads the packet's destination address.
 func (h Header) LoadDestination(dst Reg) Expr {
 	return Payload(NetworkHeader, h.Destination, h.AddrLen, dst)
+}
+
+// LoadTTL loads the packet's TTL or hop limit.
+func (h Header) LoadTTL(dst Reg) Expr { return Payload(NetworkHeader, h.TTL, 1, dst) }
+
+// SetTTL stores it, and corrects the checksum of IPv4.
+func (h Header) SetTTL(src Reg) Expr {
+	checksum, offset := unix.NFT_PAYLOAD_CSUM_INET, 10
+	if h.AddrType == TypeAddr6 {
+		checksum, offset = unix.NFT_PAYLOAD_CSUM_NONE, 0
+	}
+	return expr("payload", u32(unix.NFTA_PAYLOAD_SREG, src), u32(unix.NFTA_PAYLOAD_BASE, NetworkHeader),
+		u32(unix.NFTA_PAYLOAD_OFFSET, h.TTL), u32(unix.NFTA_PAYLOAD_LEN, 1),
+		u32(unix.NFTA_PAYLOAD_CSUM_TYPE, checksum), u32(unix.NFTA_PAYLOAD_CSUM_OFFSET, offset))
 }
 
 // IsProtocol matches the packets of a transport protocol.

@@ -28,8 +28,8 @@ type Link struct {
 	Down  bool           // it has no carrier; Addrs are those that it had before
 }
 
-// owns reports whether the link has the address itself.
-func (l Link) owns(a netip.Addr) bool {
+// Owns reports whether the link has the address itself.
+func (l Link) Owns(a netip.Addr) bool {
 	return slices.ContainsFunc(l.Addrs, func(p netip.Prefix) bool { return p.Addr() == a })
 }
 
@@ -58,6 +58,9 @@ func States(links []Link) (all model.LANLinks) {
 var guestLinks = regexp.MustCompile(`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl|flannel|kube-ipvs|cni|nodelocaldns|` +
 	`cilium_|kube-bridge|kube-dummy|vxlan\.calico|vxlan-v6\.calico|weave|antrea-|podman|` +
 	`(pod|eni|azv|gke|br-)[0-9a-f]{11,}$)`)
+
+// Links lists the links that WatchLinks would find.
+func Links(ns netns.NS, own []netip.Addr) ([]Link, error) { return listLinks(ns, own, nil) }
 
 // WatchLinks calls found with the links of a namespace, and again whenever they have changed, until ctx ends. Then it
 // returns nil. A link with one of the node's own addresses counts whatever its name is.
@@ -104,7 +107,7 @@ func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err e
 			continue
 		}
 		l := Link{Name: a.Name, Index: a.Index, MAC: MAC(a.HardwareAddr), Addrs: byLink[a.Index]}
-		if !up || !slices.ContainsFunc(own, l.owns) {
+		if !up || !slices.ContainsFunc(own, l.Owns) {
 			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinks.MatchString(a.Name) {
 				continue
 			}

@@ -12,7 +12,7 @@ import (
 // source returns the address from which the link sends in the IP family of own, the node's address. It is invalid if
 // the link does not speak that family. ARP needs no address, so it also works on a VLAN without one.
 func (l Link) source(own netip.Addr) (from netip.Addr) {
-	if !own.Is6() || l.owns(own) {
+	if !own.Is6() || l.Owns(own) {
 		return own
 	}
 	for _, p := range l.Addrs {
@@ -43,7 +43,7 @@ func (s *Speaker) homes(a netip.Addr) []*port {
 		return where(func(p *port) bool { return slices.Contains(names, p.Name) })
 	}
 	// Of two links in one network, such as a cable and Wi-Fi, the cluster uses the one with the node's address.
-	if own := where(func(p *port) bool { return model.Within(p.Addrs, a) && p.owns(s.cfg.Addr) }); len(own) > 0 {
+	if own := where(func(p *port) bool { return model.Within(p.Addrs, a) && p.Owns(s.cfg.Addr) }); len(own) > 0 {
 		return own
 	}
 	if inside := where(func(p *port) bool { return model.Within(p.Addrs, a) }); len(inside) > 0 {

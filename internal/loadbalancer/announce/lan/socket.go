@@ -50,7 +50,7 @@ func Open(ns netns.NS, own netip.Addr) (Transport, error) {
 // linkWith finds the link that has an address.
 func linkWith(ns netns.NS, addr netip.Addr) (Link, error) {
 	links, err := listLinks(ns, []netip.Addr{addr}, nil)
-	if i := slices.IndexFunc(links, func(l Link) bool { return l.owns(addr) && !l.Down }); i >= 0 {
+	if i := slices.IndexFunc(links, func(l Link) bool { return l.Owns(addr) && !l.Down }); i >= 0 {
 		return links[i], nil
 	}
 	return Link{}, fmt.Errorf("open the LAN of %s in %s: %w", addr, ns, cmp.Or(err, ErrNoLink))

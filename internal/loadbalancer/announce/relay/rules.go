@@ -89,7 +89,7 @@ func (f family) relay(link, set string, protocol byte, match ...nfnl.Expr) nfnl.
 	match = append(nfnl.IsProtocol(protocol), match...)
 	return nfnl.Rule{Family: f.id, Table: table, Chain: chain, Exprs: slices.Concat(unknown, match, []nfnl.Expr{
 		f.LoadDestination(key), nfnl.LookupMap(set, key, node),
-		nfnl.Payload(nfnl.NetworkHeader, f.TTL, 1, key), nfnl.Cmp(nfnl.NotEqual, key, []byte{0}),
+		f.LoadTTL(key), nfnl.Cmp(nfnl.NotEqual, key, []byte{0}),
 		nfnl.Counter(), nfnl.Duplicate(node), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop}),
 	})}
 }
