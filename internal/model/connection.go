@@ -92,7 +92,8 @@ func (s *Service) BackendsInUse(n *Node) map[BackendKey]*Backend {
 	}
 	for _, f := range s.Frontends {
 		add(Frontend{Addr: f.Addr, Protocol: f.Protocol, PortName: f.PortName, Kind: LoadBalancer}, nil, Inside)
-		add(f, n, Outside) // policy Local may fall back to a terminating backend
+		// internalTrafficPolicy Local may fall back to a terminating backend. Load balancers go to another node instead.
+		add(f, n, Inside)
 	}
 	return used
 }

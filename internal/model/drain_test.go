@@ -43,6 +43,7 @@ func (w *drainWorld) do(word string) {
 		w.service.DrainTimeout = nil
 	case word == "exposed":
 		w.service.Frontends = append(slices.Clip(w.service.Frontends), w.via)
+		w.service.ExternalTrafficPolicy = Local
 	case word == "local":
 		w.service.InternalTrafficPolicy = Local
 	case word == "restart", word == "keep":
@@ -213,11 +214,12 @@ func TestAnOrdinaryServiceLeavesNoDrainState(t *testing.T) {
 }
 
 // A connection to a backend that the Service never had at this address may be that of the address's former Service.
-func TestUnknownBackendsAtAnExternalAddress(t *testing.T) {
+func TestDrainingAtAnExternalAddress(t *testing.T) {
 	for script, want := range map[string]string{
 		"0 a=ready, 1 a=removed, 2 0s restart, 10 exposed b=ready, 20 b=removed": "",
 		"0 a=ready, 1 a=removed, 10 exposed, 20 0s":                              "",
 		"0 a=ready exposed, 1 a=unready, 20 0s":                                  "a at 20: drain_timeout",
+		"0 b=ready c=ready exposed 0s, 9 c=terminating":                          "c at 9: drain_timeout",
 		"0 a=ready exposed 9s, 1 a=removed, 5 restart":                           "a at 14: drain_timeout",
 	} {
 		w := newDrainWorld()
