@@ -22,9 +22,10 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
@@ -69,6 +70,10 @@ func attach(t testing.TB, router netns.NS, name, net4, net6 string) netns.NS {
 func shell(t testing.TB, ns netns.NS, format string, v ...any) string {
 	t.Helper()
 	return netnstest.Run(t, ns, "sh", "-ec", fmt.Sprintf(format, v...))
+}
+
+func macOf(t testing.TB, ns netns.NS) string {
+	return strings.Fields(shell(t, ns, "ip -br link show eth0"))[2]
 }
 
 // NewClient connects a Client to the bridge of a LAN.
@@ -246,38 +251,50 @@ func (h *Held) End(event, dead string) {
 	}
 }
 
-// Throughput returns the Mbit/s that 48 connections download or upload together, by the counters of the Client's link.
+// Throughput returns the Mbit/s of payload that 48 connections download or upload together.
 func (c Client) Throughput(t testing.TB, upload bool) float64 {
-	path, body, column := "/large", 0, 2
+	path, body := "/large", 0
 	if upload {
-		path, body, column = "/", large, 10
+		path, body = "/", large
 	}
-	var all sync.WaitGroup
-	var done atomic.Bool
-	defer all.Wait()
 	var conns []*Conn
 	for range 48 {
 		conns = append(conns, c.MustDial(t))
 	}
+	var all sync.WaitGroup
+	defer all.Wait()
 	for _, conn := range conns {
 		_ = conn.Conn.(*net.TCPConn).SetLinger(0) // the rest of an upload would slow down the next measurement
 		defer conn.Close()
 		all.Go(func() {
-			for !done.Load() {
-				if _, err := conn.Ask(path, body); err != nil && !done.Load() {
-					t.Error(err)
-					return
-				}
+			var err error
+			for err == nil {
+				_, err = conn.Ask(path, body)
+			}
+			if !errors.Is(err, net.ErrClosed) {
+				t.Error(err)
 			}
 		})
 	}
-	defer done.Store(true)
-	bytesAfter := func(pause time.Duration) (bytes float64, at time.Time) {
+	bytesAfter := func(pause time.Duration) (bytes uint64, at time.Time) {
 		time.Sleep(pause)
-		fmt.Sscan(shell(t, c.NS, `awk '/eth0:/ {print $%d}' /proc/net/dev`, column), &bytes)
+		for _, conn := range conns {
+			bytes += conn.delivered()
+		}
 		return bytes, time.Now()
 	}
 	first, start := bytesAfter(time.Second)
 	last, end := bytesAfter(4 * time.Second)
-	return (last - first) * 8 / 1e6 / end.Sub(start).Seconds()
+	return float64(last-first) * 8 / 1e6 / end.Sub(start).Seconds()
+}
+
+// delivered returns the bytes that have arrived at either end; 0 if the connection is closed.
+func (c *Conn) delivered() (bytes uint64) {
+	raw, _ := c.Conn.(*net.TCPConn).SyscallConn()
+	_ = raw.Control(func(fd uintptr) {
+		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			bytes = info.Bytes_acked + info.Bytes_received
+		}
+	})
+	return bytes
 }

@@ -176,8 +176,7 @@ func (l *LAN) Set(s *model.Service, lagging *Node) {
 	}
 	for _, a := range s.LoadBalancerAddrs {
 		if n := l.Announcer(a); n != nil && n != lagging {
-			mac := strings.Fields(shell(l.t, n.NS, "ip -br link show eth0"))[2]
-			shell(l.t, l.Clients[0].NS, "ip neigh replace %s lladdr %s dev eth0", a, mac)
+			shell(l.t, l.Clients[0].NS, "ip neigh replace %s lladdr %s dev eth0", a, macOf(l.t, n.NS))
 		}
 	}
 }

@@ -20,14 +20,27 @@ import (
 func startDatabases(t *testing.T) (*world.World, databases.Cluster) {
 	w := world.Start(t, world.Config{Images: []string{databases.Image}})
 	c := databases.Cluster{Kubectl: w.Kubectl}
-	c.Start(t, func(content string) string {
+	c.Start(t, manifestWriter(t))
+	return w, c
+}
+
+func manifestWriter(t *testing.T) func(manifest string) (file string) {
+	return func(manifest string) string {
 		file := filepath.Join(t.TempDir(), "pods.yaml")
-		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(manifest), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return file
-	})
-	return w, c
+	}
+}
+
+// commandsOf returns a function that runs a command of minato, which must succeed.
+func commandsOf(t *testing.T, w *world.World) func(args string) {
+	return func(args string) {
+		if r := w.Verb(strings.Fields(args)...); r.Err != nil {
+			t.Fatalf("%s: %v\n%s", args, r.Err, r.Output())
+		}
+	}
 }
 
 // awaitMatches waits until the output of a command of minato matches a pattern a number of times.
@@ -69,11 +82,7 @@ func TestADrainTimeoutMovesTheClientsOfDatabases(t *testing.T) {
 func TestOnlyADeadNodeEndsConnectionsByDefault(t *testing.T) {
 	long(t)
 	w, c := startDatabases(t)
-	minato := func(args string) {
-		if r := w.Verb(strings.Fields(args)...); r.Err != nil {
-			t.Fatalf("%s: %v\n%s", args, r.Err, r.Output())
-		}
-	}
+	minato := commandsOf(t, w)
 	const longerThanSilence = 35 * time.Second
 	c.RollOut(t)
 

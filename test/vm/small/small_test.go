@@ -20,6 +20,8 @@ var suites = []guest.Suite{
 		"TestAConnectionThatBeganBeforeTheRulesGetsThrough", "TestBothEndsOfADrainedConnectionAreReset",
 		"TestClientsOfADeadNodeAreReset"}},
 	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
+	{Package: "minato/test/spreading",
+		Tests: []string{"TestConnectionsSurviveTheAnnouncingNode", "TestPacketTooBigFindsItsConnection"}},
 	{Package: "minato/internal/dataplane/policy/kernel",
 		Tests: []string{"TestEveryKindOfRuleInBothFamilies", "TestAssociationsOfSCTP"}},
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
@@ -100,5 +102,8 @@ func TestTheKernelOfDebian12(t *testing.T) {
 		g.Run(t, inside+"kill -KILL $first")
 		g.Await(t, "cat /sys/fs/cgroup/box/cgroup.events", "populated 0")
 	})
+	g.Run(t, `modprobe -r nft_dup_ipv4; echo 'install nft_dup_ipv4 /bin/false' >/etc/modprobe.d/no-dup.conf`)
+	g.Test(t, guest.Suite{Package: "minato/test/spreading", Tests: []string{"TestWithoutDupTheServiceIsPlainLocal"}})
+	g.Run(t, "rm /etc/modprobe.d/no-dup.conf")
 	g.Test(t, suites...)
 }
