@@ -100,6 +100,7 @@ ingress:
     # minato.io/lb if ServiceLB already uses port 80 or 443. `none` sets no class.
     loadBalancerClass: ""
     externalTrafficPolicy: Local # with Cluster, SNAT hides the client's source IP from the proxies
+    directServerReturn: false # spread a layer 2 IP over the proxies of all nodes; needs LoadBalancer and Local
     loadBalancerSourceRanges: []
     nodePorts: {} # such as {http: 30080, https: 30443}; default: Kubernetes chooses them
   config: {} # a flag that can be repeated takes a list, such as `take-over-flag: [--enable-ssl-passthrough]`

@@ -11,6 +11,9 @@ func (s *Service) DirectObstacle() Finding {
 	switch {
 	case s.Type != TypeLoadBalancer || !s.Proxied:
 		return SettingIgnored.Findingf("it is only for a Service of type LoadBalancer that minato proxies")
+	case s.ExternalTrafficPolicy != Local && s.GatewayUID != "": // the policy follows from the listeners
+		return SettingIgnored.With("the Gateway has only TCP and UDP listeners, which use the pods of all nodes anyway",
+			"remove it from spec.infrastructure.annotations")
 	case s.ExternalTrafficPolicy != Local:
 		return SettingIgnored.With("externalTrafficPolicy is Cluster", "set it to Local")
 	case s.SessionAffinity > 0:
@@ -21,3 +24,6 @@ func (s *Service) DirectObstacle() Finding {
 	}
 	return Finding{}
 }
+
+// DirectPort reports whether direct server return can apply to the port of a frontend.
+func (s *Service) DirectPort(f Frontend) bool { return f.Protocol == TCP && !s.HasShares(f.PortName) }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/model"
 )
@@ -37,7 +38,12 @@ func TestDirectServerReturnWorksOrIsReported(t *testing.T) {
 		"of type LoadBalancer":        func(o *corev1.Service) { o.Spec.Type = corev1.ServiceTypeNodePort },
 		"is Cluster; set it to Local": func(o *corev1.Service) { o.Spec.ExternalTrafficPolicy = "Cluster" },
 		"session affinity":            func(o *corev1.Service) { o.Spec.SessionAffinity = corev1.ServiceAffinityClientIP },
-		"only for TCP ports":          func(o *corev1.Service) { o.Spec.Ports = o.Spec.Ports[:1] },
+		"only TCP and UDP listeners": func(o *corev1.Service) {
+			o.Spec.ExternalTrafficPolicy = "Cluster"
+			o.OwnerReferences = []metav1.OwnerReference{{APIVersion: "gateway.networking.k8s.io/v1", Kind: "Gateway",
+				UID: "1", Controller: new(true)}}
+		},
+		"only for TCP ports": func(o *corev1.Service) { o.Spec.Ports = o.Spec.Ports[:1] },
 	} {
 		o := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1", Type: corev1.ServiceTypeLoadBalancer,
 			ExternalTrafficPolicy: "Local", Ports: []corev1.ServicePort{{Port: 53, Protocol: "UDP"}, {Port: 53}}}}

@@ -119,10 +119,10 @@ func (fs *ingressFronts) reconcileShared(ctx context.Context, s *model.Snapshot,
 	return fs.write(ctx, f, have)
 }
 
-// customized reports whether a new Service would let more clients in than this one, or get another address than the
-// user has chosen.
+// customized reports whether a new Service would let more clients in than this one, get another address than the
+// user has chosen, or lose direct server return.
 func customized(svc *model.Service) bool {
-	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != ""
+	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != "" || svc.DirectReturn
 }
 
 // reconcileClasses keeps the Services of the classes with their own addresses. They exist also without an Ingress, so

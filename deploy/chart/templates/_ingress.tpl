@@ -17,6 +17,18 @@ pods' ports for tcp-services and udp-services; target, the target port for HTTP,
   {{- /* Without a pool, the node ports serve, and Argo CD would wait for an address for ever. */ -}}
   {{- $_ := set $own "argocd.argoproj.io/ignore-healthcheck" "true" -}}
 {{- end -}}
+{{- if $service.directServerReturn -}}
+  {{- $needs := printf "class %s has directServerReturn, which needs " .class -}}
+  {{- $components := .root.Values.agent.components -}}
+  {{- if ne $type "LoadBalancer" -}}
+    {{- fail (print $needs "service.type LoadBalancer, not " $type) -}}
+  {{- else if eq $service.externalTrafficPolicy "Cluster" -}}
+    {{- fail (print $needs "service.externalTrafficPolicy Local") -}}
+  {{- else if not (and (has "proxy" $components) (has "loadbalancer" $components)) -}}
+    {{- fail (print $needs "proxy and loadbalancer in agent.components") -}}
+  {{- end -}}
+  {{- $_ := set $own "minato.io/direct-server-return" "true" -}}
+{{- end -}}
 {{- $fixed := $service.nodePorts | default dict -}}
 {{- if and $fixed (eq $type "ClusterIP") -}}
   {{- fail (printf "class %s has nodePorts, but a Service of type ClusterIP" .class) -}}

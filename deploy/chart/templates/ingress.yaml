@@ -22,9 +22,10 @@ rules:
 {{- $slot := mod (adler32sum $class) 100 }}
 {{- range until 100 }}{{ if hasKey $slots (toString $slot) }}{{ $slot = mod (add1 $slot) 100 }}{{ end }}{{ end }}
 {{- $_ := set $slots (toString $slot) true }}
+{{- $shared := pick $.Values.ingress.service "type" "directServerReturn" }}
 ---
 {{ include "minato.front" (dict "root" $ "class" $class "name" (print "minato-ingress-" $class)
-  "values" (dict "service" (mergeOverwrite (dict "type" $.Values.ingress.service.type) (dig "service" dict ($own | default dict))))
+  "values" (dict "service" (mergeOverwrite $shared (dig "service" dict ($own | default dict))))
   "selector" (dict "app.kubernetes.io/name" "minato-agent") "target" (add 23800 (mul 2 $slot))) }}
 {{- end }}
 {{- end }}
