@@ -134,6 +134,7 @@ func checkHealthyReport(t *testing.T, r world.Result) {
 		"from outside to NodePort at node1, endpoint on node2, IPv4: answered, source: node",
 		"from outside to NodePort at node1, policy Local, endpoint on node2, IPv4: timed out",
 		"from outside to real load balancer, policy Local, endpoint on node2, IPv4: answered, source: client",
+		"from outside to real load balancer, direct server return, IPv6: answered, source: client",
 		"from outside to Ingress, endpoint on node2, IPv4: answered",
 	} {
 		if !slices.ContainsFunc(report.With(verify.Passed), func(p verify.Result) bool {

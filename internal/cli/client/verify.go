@@ -18,7 +18,7 @@ func verifyCommand(o *Options) *cobra.Command {
 	var output string
 	var target Target
 	var all bool
-	var cfg verify.Config
+	cfg := verify.Config{DirectReturn: true}
 	c := &cobra.Command{
 		Use:   "verify",
 		Short: "Check the Services and the DNS of any cluster with real connections",

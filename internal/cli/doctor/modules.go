@@ -46,7 +46,7 @@ func modules(f nfnl.Family) []module {
 		{"nft_numgen", "NFT_NUMGEN", "filter", []nfnl.Expr{nfnl.Random(2, r)}, ""},
 		{"nft_reject_" + ip, "NFT_REJECT", "filter", []nfnl.Expr{nfnl.RejectPort(f)}, ""},
 		{"nft_dup_" + ip, "NFT_DUP_" + strings.ToUpper(ip), "filter", []nfnl.Expr{addr, nfnl.Duplicate(r)},
-			"connections break when a LoadBalancer IP moves to another node"},
+			"connections break when a LoadBalancer IP moves to another node, and direct server return is unavailable"},
 		{"nft_compat", "NFT_COMPAT", "filter", []nfnl.Expr{xtables.State(xtables.UnderWay).Expr()}, iptables},
 		{"nft_chain_nat", "NFT_NAT", "nat", nil, ""},
 		{"nft_nat", "NFT_NAT", "nat", []nfnl.Expr{addr, nfnl.SNAT(f, r)}, ""},

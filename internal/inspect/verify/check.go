@@ -32,6 +32,8 @@ type expectation struct {
 	direct *check
 	// invented says that the address has no route on a node without a default route.
 	invented bool
+	// spreads marks the probe of direct server return. It never fails, because a healthy cluster need not support that.
+	spreads bool
 }
 
 type sourceRule int
@@ -73,6 +75,9 @@ func (c *check) result() Result {
 	r := c.Result
 	if c.runs() {
 		r.Verdict, r.Reason = c.judge()
+	}
+	if c.spreads && r.Verdict == Failed {
+		r.Verdict, r.Reason = Skipped, whyNotSpread(r)
 	}
 	return r
 }
@@ -164,7 +169,7 @@ func (r *runner) settleAll(ctx context.Context, checks []*check) {
 
 // repeats reports whether a probe gets another attempt. One lost packet never decides.
 func (r *runner) repeats(c *check) bool {
-	if !c.runs() {
+	if !c.runs() || c.spreads && c.Attempts >= directAttempts {
 		return false
 	}
 	verdict, _ := c.judge()

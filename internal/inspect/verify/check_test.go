@@ -40,6 +40,7 @@ func TestVerdicts(t *testing.T) {
 	direct := answered(podAddr, "backend-0")
 	viaTunnel, viaRouter := answered(tunnelAddr, "backend-0"), answered(routerAddr, "backend-0")
 	two := expectation{answers: []string{"a", "b"}, source: changingSource}
+	spread := expectation{answers: two.answers, source: keptSource, spreads: true}
 	sticky := expectation{answers: two.answers, oneOf: true, source: changingSource}
 	for name, c := range map[string]struct {
 		expectation
@@ -57,6 +58,9 @@ func TestVerdicts(t *testing.T) {
 		"lost":                {beside(from(oneSite, backendPod, anySource), direct), timedOut, Failed, "timed out"},
 		"behind a firewall":   {beside(from(oneSite, backendPod, anySource), timedOut), timedOut, Noted, "timed out"},
 		"lost after a while":  {two, probe.Observation{Answers: two.answers, Failure: probe.TimedOut}, Failed, "timed out"},
+		"direct return":       {spread, answered(podAddr, "a", "b"), Passed, "answered, source: client"},
+		"plain Local":         {spread, answered(podAddr, "a"), Skipped, "skipped"},
+		"filtered replies":    {spread, timedOut, Skipped, "skipped"},
 		"rejected":            {rejected(), refused, Passed, "refused"},
 		"dropped, not reject": {rejected(), timedOut, Failed, "timed out"},
 		"dropped":             {dropped(), timedOut, Passed, "timed out"},

@@ -60,6 +60,7 @@ const (
 	aliasService         = "alias"
 	balancerService      = "balancer"
 	localBalancerService = "balancer-local"
+	directService        = "balancer-direct"
 	// hostPortService reserves a node port for UDP. The host pods listen on the same number for TCP: no other Service
 	// can get it, and firewalls have that range open.
 	hostPortService = "host-port"

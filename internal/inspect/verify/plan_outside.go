@@ -83,6 +83,7 @@ func planOutside(l *layout, e entrances) (all []*check) {
 		}
 		if len(open) > 0 || l.balancersAsked {
 			p.frontDoors(p.throughBalancer())
+			p.directReturn()
 		} else if l.ingressClass != "" {
 			all = append(all, skipped(fromOutside, "Ingress, "+string(f), kindIngress,
 				unreached(f)))

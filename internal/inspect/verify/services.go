@@ -280,7 +280,7 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, err error) {
 	l := &s.layout
 	balancers = true
-	for _, name := range []string{balancerService, localBalancerService} {
+	for _, name := range []string{balancerService, localBalancerService, directService} {
 		if l.services[name] == nil {
 			continue
 		}

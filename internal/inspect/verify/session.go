@@ -89,7 +89,10 @@ func (s *Session) start(ctx context.Context) error {
 	if err := s.createAlias(ctx); err != nil {
 		return err
 	}
-	return s.awaitAddresses(ctx)
+	if err := s.awaitAddresses(ctx); err != nil {
+		return err
+	}
+	return s.createDirect(ctx)
 }
 
 // Namespace returns the temporary namespace.

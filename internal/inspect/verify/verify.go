@@ -31,6 +31,8 @@ type Config struct {
 	LoadBalancers LoadBalancers
 	// LoadBalancerClass is the class of those load balancers.
 	LoadBalancerClass string
+	// DirectReturn adds a third one with direct server return, if minato serves them.
+	DirectReturn bool
 	// IngressClass adds an Ingress of this class.
 	IngressClass string
 	// MasqueradeAll says that the proxy runs with --masquerade-all, where no ConfigMap says so.

@@ -1,0 +1,62 @@
+package verify
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/sys/wake"
+)
+
+// directAttempts leaves the nodes time to program a new Service. A fallback must not cost all of Config.Settle.
+const directAttempts = 4
+
+// createDirect adds a load balancer with direct server return, if minato has served the others. So it never costs
+// money, and never takes an address that they need.
+func (s *Session) createDirect(ctx context.Context) error {
+	l := &s.layout
+	local := l.services[localBalancerService]
+	if !s.cfg.DirectReturn || len(l.sites) < 2 || local == nil ||
+		source.Service(local).LoadBalancer.Author != model.ByMinato {
+		return nil
+	}
+	svc := newService(directService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedLabel: "true"})
+	svc.Annotations = map[string]string{model.DirectAnnotation: "true"}
+	svc.Spec.Ports, svc.Spec.LoadBalancerClass = svc.Spec.Ports[:1], local.Spec.LoadBalancerClass
+	svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
+	if err := s.create(ctx, svc); err != nil {
+		return err
+	}
+	for start := time.Now(); wake.Sleep(ctx, pollEvery) == nil; {
+		if done, _, err := s.readAddresses(ctx); done || err != nil || time.Since(start) > optionalAddressLimit {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// directReturn expects answers from the pods of two nodes, and that they see the client's address.
+func (p *planner) directReturn() {
+	if p.services[directService] == nil {
+		return
+	}
+	e := expectation{answers: p.sharedPods(), source: keptSource, spreads: true,
+		direct: p.find(kindNetwork, "node "+p.balanced().name)}
+	p.add(kindLoadBalancer, "real load balancer, direct server return", tcp, p.balancer(directService), e).
+		probe.Count = manyConnections
+}
+
+// whyNotSpread explains a failed probe of direct server return.
+func whyNotSpread(r Result) string {
+	switch r.Outcome {
+	case WrongAnswer:
+		return "not checked: only one node answers, as with plain Local; for a Service with the annotation, " +
+			"`minato explain --from lan` says why"
+	case TimedOut:
+		return "connections timed out; if the other load balancers work, a switch or hypervisor may filter direct replies"
+	}
+	return "not checked: " + string(r.Outcome) + "; " + r.Reason
+}
