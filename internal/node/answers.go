@@ -17,6 +17,7 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/show"
+	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/model"
 	"minato/internal/route"
@@ -167,11 +168,32 @@ func (n *Node) Held(f explain.Frontend, client netip.Addr) (explain.Held, error)
 	}
 	answer, pin, found, err := n.proxy.Read(key, client)
 	held := explain.Held{Held: heldBy(answer, found), Pin: explain.Pin{Backend: pin.Endpoint, Left: pin.Left},
-		Counted: explain.Counted(answer.Connections), Node: self}
+		Counted: explain.Counted(answer.Connections), Node: self, Direct: new(n.Direct(f.Addr))}
 	if err == nil {
 		held.Old, err = n.drainer.OldBackends(f.Service)
 	}
 	return held, err
+}
+
+// Direct says how the node spreads the connections to a TCP port, or why it does not.
+func (n *Node) Direct(at netip.AddrPort) explain.Direct {
+	s, obstacle := n.spread(at)
+	if s == nil {
+		return explain.Direct{Fallback: obstacle}
+	}
+	return explain.DirectOf(*s)
+}
+
+// spread returns nil unless the node has direct server return for a TCP port.
+func (n *Node) spread(at netip.AddrPort) (s *announce.Spread, obstacle string) {
+	if n.direct == nil {
+		return nil, "it does not pass packets to other nodes"
+	}
+	all, obstacle := n.direct.Spreads(at.Addr())
+	if i := slices.IndexFunc(all, func(s announce.Spread) bool { return s.At == at }); i >= 0 {
+		s = &all[i]
+	}
+	return s, obstacle
 }
 
 func heldBy(a kernel.Answer, found bool) nftables.Held {
@@ -221,7 +243,7 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 		return show.View{}, fmt.Errorf("minato does not do this work here, so there are no %s to show", view)
 	}
 	w := show.World{Snapshot: n.Snapshot(), Except: n.cfg.Except, Connections: n.connections,
-		Sessions: n.cfg.Board.Sessions(),
+		Sessions: n.cfg.Board.Sessions(), Direct: n.Direct,
 		Held: func(k nftables.Key) (nftables.Held, error) {
 			answer, _, found, err := n.proxy.Read(k, netip.Addr{})
 			return heldBy(answer, found), err
@@ -282,7 +304,7 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.Tracked) error) error
 			var stop error
 			err := conn.Flows(family, uint8(protocol), func(f nfnl.Flow) {
 				if stop == nil {
-					stop = yield(tracked(f))
+					stop = yield(n.tracked(f))
 				}
 			})
 			if err := errors.Join(ctx.Err(), stop, err); err != nil {
@@ -296,15 +318,17 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.Tracked) error) error
 // WatchFlows calls yield for every connection that begins ("new") or ends ("end"), until ctx ends; then it returns nil.
 // It calls missed when events were lost.
 func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.Tracked), missed func()) error {
-	err := nfnl.WatchFlows(ctx, n.netns, func(f nfnl.Flow) { yield("new", tracked(f)) },
-		func(f nfnl.Flow) { yield("end", tracked(f)) }, missed)
+	err := nfnl.WatchFlows(ctx, n.netns, func(f nfnl.Flow) { yield("new", n.tracked(f)) },
+		func(f nfnl.Flow) { yield("end", n.tracked(f)) }, missed)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", n.Name(), err)
 	}
 	return nil
 }
 
-func tracked(f nfnl.Flow) flows.Tracked {
+func (n *Node) tracked(f nfnl.Flow) flows.Tracked {
+	spread, _ := n.spread(f.Dst)
 	return flows.Tracked{Protocol: model.Protocol(f.Protocol), Client: f.Src, To: f.Dst, Backend: f.ReplySrc,
-		SeenAs: f.ReplyDst, State: f.State, LeftSeconds: int(f.Left / time.Second), Closed: nfnl.Closed(f.State)}
+		SeenAs: f.ReplyDst, State: f.State, LeftSeconds: int(f.Left / time.Second), Closed: nfnl.Closed(f.State),
+		Direct: spread != nil && model.Protocol(f.Protocol) == model.TCP}
 }

@@ -74,7 +74,7 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 		f.reason += fmt.Sprintf(" %d of %d times", failed, len(j.seen.Tries))
 	}
 	node := cmp.Or(r.Node, "the node")
-	if r.Policy == "Local" && o.Outcome == TimedOut && !r.SeveralEntries() && !r.Asked.Own {
+	if r.Policy == "Local" && o.Outcome == TimedOut && !r.SeveralEntries() && !r.Asked.Own && !r.Spreads() {
 		defer func() {
 			f.advice = append(f.advice, "with the policy Local, the proxy must know its node as "+node+" (--hostname-override)")
 		}()
@@ -87,6 +87,9 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 			f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
 		}
 		f.advice = []string{"`minato status` and `minato diff` show what is wrong on " + node}
+	case r.Spreads() && o.Outcome == TimedOut && !j.elsewhere():
+		f.advice = []string{"check the firewalls on the way, and that switches and hypervisors let every node reply from " +
+			j.addr().Addr().String() + "; if they do not, remove the annotation " + model.DirectAnnotation}
 	case r.HTTP != nil && j.elsewhere():
 		f.reason += ", so the request does not reach " + r.Proxy()
 		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.seen.Addr, r.Proxy(), j.steps.Addr)

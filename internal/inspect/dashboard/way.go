@@ -207,6 +207,9 @@ func (w *way) place(node string, stops []Stop) Place {
 func entryStop(r explain.Result) Stop {
 	service := model.Prefixed("Service ", r.Service) + model.Prefixed(", its ", r.Kind) +
 		model.Prefixed(", policy ", r.Policy)
+	if r.Spreads() {
+		service += ", direct server return"
+	}
 	if r.SeveralEntries() && !r.BGP.OnLAN {
 		service += "; the router may choose another node that advertises the address"
 	}

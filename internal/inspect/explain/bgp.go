@@ -21,11 +21,13 @@ type Entry struct {
 	Draining bool      `json:"draining,omitempty"` // it will soon withdraw the route
 }
 
-// NotEntry is a node that does not advertise an address.
+// NotEntry is a node that does not advertise an address, or gets no share of its connections.
 type NotEntry struct {
 	Node   string `json:"node"`
 	Reason string `json:"reason"`
 }
+
+func (n NotEntry) String() string { return n.Node + ": " + n.Reason }
 
 // Session is the BGP session between a node and a peer.
 type Session struct {
@@ -67,4 +69,6 @@ func (r *Result) SeveralEntries() bool {
 }
 
 // DependsOnEntry reports whether the connection gets other backends if the router chooses another node than r.Node.
-func (r *Result) DependsOnEntry() bool { return r.Policy == model.Local.String() && r.SeveralEntries() }
+func (r *Result) DependsOnEntry() bool {
+	return r.Policy == model.Local.String() && r.SeveralEntries() && !r.Spreads()
+}

@@ -226,14 +226,17 @@ func labelsOf(selector string) labels.Set {
 func TestScripts(t *testing.T) {
 	scripttest.Scripts{Folder: "testdata", Least: 20, Update: *update}.Run(t, func(t *testing.T) scripttest.Section {
 		objects, silent, sessions := common, []string(nil), []explain.Session(nil)
+		var direct []byte
 		return func(name string, text []byte) (string, bool) {
 			switch args, isCommand := strings.CutPrefix(name, "minato explain "); {
 			case isCommand:
 				w := world(t, objects, silent...)
-				w.Nodes = speakers{sessions: sessions}
+				w.Nodes = spreaders{speakers{sessions: sessions}, direct}
 				return command(t, w, strings.Fields(args)), true
 			case name == "silent nodes":
 				silent = strings.Fields(string(text))
+			case name == "direct.yaml":
+				direct = text
 			case name == "sessions":
 				sessions = sessionsOf(string(text))
 			case name == "world.yaml":

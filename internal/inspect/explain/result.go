@@ -69,6 +69,8 @@ type Result struct {
 	Notes    []string       `json:"notes,omitempty"`
 	Asked    Asked          `json:"-"`
 	Probe    *Probe         `json:"probe,omitempty"` // with --probe
+	// Direct is set for a connection from outside to a Service that asks for direct server return.
+	Direct *Direct `json:"directServerReturn,omitempty"`
 	// NetworkPolicies is nil if none selects an end of the connection.
 	NetworkPolicies *PolicyReport `json:"networkPolicies,omitempty"`
 	// Doubt says why the real connection may differ from the verdict, or does so for some backends.

@@ -17,6 +17,8 @@ var ErrUnseen = errors.New("not visible from here")
 type Nodes interface {
 	// Held reads a node's kernel state for one scope of a frontend and one client.
 	Held(node string, f Frontend, client netip.Addr) (Held, error)
+	// Direct asks a node about direct server return for a frontend. The result is zero if it has no rules for that.
+	Direct(node string, f Frontend) (Direct, error)
 	// Listens reports whether a program on a node listens at one of its addresses.
 	Listens(node string, at netip.AddrPort, p model.Protocol) (bool, error)
 	// Sockets lists the listening sockets in the network namespace of a pod.
@@ -64,6 +66,7 @@ type Workloads interface {
 type Unseen struct{}
 
 func (Unseen) Held(string, Frontend, netip.Addr) (Held, error)              { return Held{}, ErrUnseen }
+func (Unseen) Direct(string, Frontend) (Direct, error)                      { return Direct{}, ErrUnseen }
 func (Unseen) Listens(string, netip.AddrPort, model.Protocol) (bool, error) { return false, ErrUnseen }
 func (Unseen) Sockets(*model.Pod) ([]model.Socket, error)                   { return nil, ErrUnseen }
 func (Unseen) SeesSockets() (ofNodes, ofPods bool)                          { return false, false }
@@ -97,6 +100,7 @@ type Held struct {
 	Counted Counted
 	Old     []model.OldBackend `json:",omitempty"` // of the whole Service
 	Node    *model.Node        // as its agent in a cluster sees it, with the settings of the proxy; nil in `minato up`
+	Direct  *Direct            `json:",omitempty"` // nil from an agent that does not know direct server return
 }
 
 // Counted holds the kernel's counts of new connections to the port of the Service with the same policy.

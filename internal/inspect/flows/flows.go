@@ -27,6 +27,7 @@ type Tracked struct {
 	State       string
 	LeftSeconds int
 	Closed      bool // by its own ends
+	Direct      bool // the node has direct server return for To
 
 	// These are set in the state Ended. Another Service may have the address by now.
 	Service model.ServiceName
@@ -186,6 +187,8 @@ func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Tracked) 
 	switch why, left := c.left[t.Backend]; {
 	case len(c.clients) > 0 && !model.Within(c.clients, t.Client.Addr()):
 		return state + " spec.loadBalancerSourceRanges now excludes the client"
+	case c.backends[t.Backend] && t.Direct && scope == model.Outside:
+		return c.reason + "; direct server return"
 	case c.backends[t.Backend]:
 		return c.reason
 	case left:

@@ -175,6 +175,14 @@ func (n *nodeReader) Held(node string, f explain.Frontend, client netip.Addr) (h
 	return held, err
 }
 
+func (n *nodeReader) Direct(node string, f explain.Frontend) (explain.Direct, error) {
+	if !n.forwards || !n.announces {
+		return explain.Direct{Fallback: "its agent does not run both of the components proxy and loadbalancer"}, nil
+	}
+	held, err := n.Held(node, f, netip.Addr{})
+	return *cmp.Or(held.Direct, &explain.Direct{Fallback: "its agent is too old"}), err
+}
+
 func (n *nodeReader) SeesSockets() (ofNodes, ofPods bool) { return n.forwards, false }
 
 func (n *nodeReader) Listens(node string, at netip.AddrPort, protocol model.Protocol) (yes bool, err error) {

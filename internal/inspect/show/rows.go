@@ -86,6 +86,7 @@ type Announcement struct {
 	NotBy      map[string]string `json:"notBy,omitempty"`
 	Interfaces []string          `json:"interfaces,omitempty"`
 	BGP        *Routing          `json:"bgp,omitempty"` // Node, NotBy and Interfaces are only about the LAN
+	Direct     []DirectPort      `json:"directServerReturn,omitempty"`
 }
 
 // Routing has the nodes that advertise an address by BGP, and the reasons of the others.
@@ -204,9 +205,9 @@ func decisions(origin string, p *ipam.Plan) Addresses {
 	return out
 }
 
-func announcements(list []*announce.Announcement, sessions []status.Session) []Announcement {
+func announcements(list []*announce.Announcement, w World) []Announcement {
 	byNode := map[string][]status.Session{}
-	for _, s := range sessions {
+	for _, s := range w.Sessions {
 		byNode[s.Node] = append(byNode[s.Node], s)
 	}
 	out := []Announcement{}
@@ -215,6 +216,7 @@ func announcements(list []*announce.Announcement, sessions []status.Session) []A
 		for _, s := range a.Services {
 			r.Services = append(r.Services, s.String())
 		}
+		r.Direct = directPorts(a, w)
 		if a.Why != 0 {
 			r.Why = a.Why.String()
 		}

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -18,6 +19,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/dataplane/nftables"
 	"minato/internal/dns"
+	"minato/internal/inspect/explain"
 	"minato/internal/inspect/report"
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/ipam"
@@ -37,6 +39,8 @@ type World struct {
 	Sessions []status.Session // of BGP: those of the node, or in `minato up` of all nodes
 	// Held reads the kernel's state of a frontend, for comparison with the plan. If it is nil, nothing is compared.
 	Held func(nftables.Key) (nftables.Held, error)
+	// Direct asks the node about a TCP port with direct server return.
+	Direct func(netip.AddrPort) explain.Direct
 	// Connections reads the kernel's connection counters: of all Services, or of one Service with its endpoints.
 	Connections func(only model.ServiceName) ([]Connection, error)
 }
@@ -88,8 +92,9 @@ func planned(name string, w World, only model.ServiceName) (View, bool) {
 			list = slices.DeleteFunc(slices.Clone(list),
 				func(a *announce.Announcement) bool { return !slices.Contains(a.Services, only) })
 		}
-		return View{announcements(list, w.Sessions), func(out io.Writer) error {
-			return errors.Join(announce.WriteText(out, list), report.WriteSessions(out, w.Sessions))
+		rows := announcements(list, w)
+		return View{rows, func(out io.Writer) error {
+			return errors.Join(announce.WriteText(out, list), writeDirect(out, rows), report.WriteSessions(out, w.Sessions))
 		}}, true
 	case "routes":
 		rows := routes(w.Ingress, only)

@@ -118,6 +118,14 @@ func (n nodeState) Held(node string, f explain.Frontend, client netip.Addr) (exp
 	return one.Services.Held(f, client)
 }
 
+func (n nodeState) Direct(node string, f explain.Frontend) (explain.Direct, error) {
+	one, err := n.c.Fleet.Named(node)
+	if err != nil {
+		return explain.Direct{}, err
+	}
+	return one.Services.Direct(f.Addr), nil
+}
+
 func (n nodeState) Listens(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
 	return n.c.Network.Listens(node, at, uint8(p))
 }

@@ -45,6 +45,9 @@ func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Choice, pr
 		if w.asked = r.Addr; !from.api { // its flows are judged from each of its places
 			w.via, w.masqueraded = r.Node, b.SourceWhy != explain.Unchanged
 		}
+		if r.Spreads() {
+			w.via = b.Node
+		}
 	}
 	return w
 }

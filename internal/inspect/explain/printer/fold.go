@@ -29,9 +29,10 @@ func (f folder) steps() {
 	if r.Policy == model.Local.String() && !(proxied(r) && len(r.Backends) > 0) {
 		f.policy(r)
 	}
+	f.direct(r)
 	backends, left := r.Backends, r.LeftOut
 	if proxied(r) {
-		if slices.ContainsFunc(backends, answers) {
+		if slices.ContainsFunc(backends, answers) && !r.Spreads() {
 			left = nil // the proxies of other nodes
 		}
 		f.endpoints("proxies", backends, left)

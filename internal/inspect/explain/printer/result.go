@@ -7,6 +7,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
+	"minato/internal/text/plural"
 )
 
 // steps prints all that is known about the way of the connection.
@@ -23,8 +24,12 @@ func (p printer) steps(r explain.Result) {
 	}
 	p.routing(&r)
 	p.policy(r)
+	p.direct(r)
 	if proxied(r) {
 		p.backends("proxies", r.Backends, r.LeftOut)
+		if r.Spreads() && len(r.Backends) > 1 {
+			p.line("proxy", "the lines below are for the one on %s", r.Backends[0].Node)
+		}
 	}
 	p.gateway(r.Gateway)
 	switch g := r.Gateway; {
@@ -41,7 +46,11 @@ func (p printer) steps(r explain.Result) {
 	}
 	p.lines("netpol", decisions(r.NetworkPolicies))
 	if c := r.Counted; c != nil {
-		p.line("counted", "by the kernel of %s, to this port so far: %d forwarded, %d refused, %d dropped%s", r.Node,
+		by := "kernel of " + r.Node
+		if r.Spreads() {
+			by = "nodes with a share"
+		}
+		p.line("counted", "by the %s, to this port so far: %d forwarded, %d refused, %d dropped%s", by,
 			c.Forwarded, c.Refused, c.Dropped, map[bool]string{true: ", before NetworkPolicies"}[r.NetworkPolicies != nil])
 	}
 	p.lines("kernel", r.Kernel)
@@ -55,6 +64,16 @@ func (p printer) policy(r explain.Result) {
 	if r.Policy != "" {
 		p.line("policy", "%s (connection %s %s)", r.Policy,
 			map[bool]string{true: "starts on", false: "enters at"}[r.Scope == model.Inside.String()], r.Node)
+	}
+}
+
+// direct prints the second hop of direct server return, or why there is none.
+func (p printer) direct(r explain.Result) {
+	if r.Spreads() {
+		p.line("direct", "%s spreads the connections over %s; each node replies directly", r.Node,
+			plural.List(model.Strings(r.Direct.Shares), explain.MaxLines))
+	} else if r.Direct != nil {
+		p.line("direct", "%s serves it as plain Local, without direct server return: %s", r.Node, r.Direct.Fallback)
 	}
 }
 

@@ -43,6 +43,7 @@ func answer(w explain.World, q explain.Query) (explain.Result, error) {
 	}
 	t.followRedirects(w, q)
 	t.conclude()
+	t.offerDirect()
 	return *t.r, nil
 }
 

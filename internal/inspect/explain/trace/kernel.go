@@ -58,8 +58,13 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	if !t.allowed(s, f) {
 		return
 	}
-	t.choose(s, f, n, scope)
-	t.compareKernel(s, f, n, scope)
+	t.askDirect(s, f, n)
+	if t.r.Spreads() {
+		t.spread(s, f)
+	} else {
+		t.choose(s, f, n, scope)
+		t.compareKernel(s, f, n, scope)
+	}
 	t.translating = translator(s, f)
 	if t.Brief || t.throughGateway(s, f) || !t.Ingresses().IsFront(s) {
 		return

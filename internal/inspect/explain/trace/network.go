@@ -37,7 +37,7 @@ func (nw network) doubt() {
 	}
 	start := cmp.Or(r.Node, r.From.Node)
 	if slices.ContainsFunc(backends, func(c explain.Choice) bool {
-		return c.Pod != "" &&
+		return c.Pod != "" && !r.Spreads() &&
 			(c.Node != start || r.From.Assumed)
 	}) {
 		r.Uncheckedf("whether the pod network carries packets between the nodes")

@@ -1,0 +1,28 @@
+package installed
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/report"
+	"minato/internal/model"
+)
+
+func TestAgentsOfAnyReleaseAreAskedAboutDirectServerReturn(t *testing.T) {
+	for answer, want := range map[string]explain.Direct{
+		`{"Found": true}`: {Fallback: "its agent is too old"},
+		`{"Direct": {"shares": [{"node": "node2"}]}}`: {Shares: []explain.NodeShare{{Node: "node2"}}},
+	} {
+		w, both := newWorld(t), proxy
+		both.Jobs = []string{report.Proxy, report.LoadBalancer}
+		w.agent("node1", reporting(both, map[string]string{"/inspect/kernel": answer}))
+		in := explain.World{Snapshot: model.Empty()}
+		w.open("").Attach(t.Context(), &in)
+		got, err := in.Nodes.Direct("node1", explain.Frontend{Scope: model.Outside})
+		if d := cmp.Diff(want, got); d != "" || err != nil {
+			t.Errorf("%s: %v (-want +got):\n%s", answer, err, d)
+		}
+	}
+}
