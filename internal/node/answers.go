@@ -17,7 +17,6 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/show"
-	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/model"
 	"minato/internal/route"
@@ -173,27 +172,6 @@ func (n *Node) Held(f explain.Frontend, client netip.Addr) (explain.Held, error)
 		held.Old, err = n.drainer.OldBackends(f.Service)
 	}
 	return held, err
-}
-
-// Direct says how the node spreads the connections to a TCP port, or why it does not.
-func (n *Node) Direct(at netip.AddrPort) explain.Direct {
-	s, obstacle := n.spread(at)
-	if s == nil {
-		return explain.Direct{Fallback: obstacle}
-	}
-	return explain.DirectOf(*s)
-}
-
-// spread returns nil unless the node has direct server return for a TCP port.
-func (n *Node) spread(at netip.AddrPort) (s *announce.Spread, obstacle string) {
-	if n.direct == nil {
-		return nil, "it does not pass packets to other nodes"
-	}
-	all, obstacle := n.direct.Spreads(at.Addr())
-	if i := slices.IndexFunc(all, func(s announce.Spread) bool { return s.At == at }); i >= 0 {
-		s = &all[i]
-	}
-	return s, obstacle
 }
 
 func heldBy(a kernel.Answer, found bool) nftables.Held {

@@ -1,6 +1,11 @@
 package node
 
 import (
+	"net/netip"
+	"slices"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/direct"
 )
 
@@ -17,4 +22,25 @@ func (n *Node) openDirect() (err error) {
 	n.close = append(n.close, n.direct.Close)
 	n.serve(n.direct.Name(), n.direct.Run)
 	return nil
+}
+
+// Direct says how the node spreads the connections to a TCP port, or why it does not.
+func (n *Node) Direct(at netip.AddrPort) explain.Direct {
+	s, obstacle := n.spread(at)
+	if s == nil {
+		return explain.Direct{Fallback: obstacle}
+	}
+	return explain.DirectOf(*s)
+}
+
+// spread returns nil unless the node has direct server return for a TCP port.
+func (n *Node) spread(at netip.AddrPort) (s *announce.Spread, obstacle string) {
+	if n.direct == nil {
+		return nil, "it does not pass packets to other nodes"
+	}
+	all, obstacle := n.direct.Spreads(at.Addr())
+	if i := slices.IndexFunc(all, func(s announce.Spread) bool { return s.At == at }); i >= 0 {
+		s = &all[i]
+	}
+	return s, obstacle
 }

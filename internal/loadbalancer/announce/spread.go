@@ -39,7 +39,7 @@ func (a *Announcement) Spreads(subnets []netip.Prefix) (all []Spread) {
 		return nil
 	}
 	for s, f := range frontends(a.Addr, a.Direct()) {
-		if f.Protocol == model.TCP && !s.HasShares(f.PortName) {
+		if s.DirectPort(f) {
 			all = append(all, a.spread(s, f, subnets))
 		}
 	}
