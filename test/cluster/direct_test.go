@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/test/spreading"
@@ -19,7 +21,8 @@ done`
 
 func TestDirectServerReturn(t *testing.T) {
 	c := newWithFlannel(t, spreading.Image)
-	c.address = within(c.layout.LAN, 0, 201) // the control plane does not announce this one
+	c.address = within(c.layout.LAN, 0, 201)                                            // the control plane does not announce this one
+	c.Kubectl(t, "label", "node", c.Control.Name, corev1.LabelNodeExcludeBalancers+"-") // or its pods get no share
 	upgrade := c.installOldAgents(t, "--set=controller.createPoolCRDs=true,ingress.enabled=false")
 	c.Outside.Eventually(t, c.kubectl("apply",
 		"--filename="+c.edit(t, readFile(t, "testdata/pool.yaml"), "ADDRESS", c.address))...)
