@@ -6,6 +6,9 @@ import "slices"
 // the TCP connections over the nodes with endpoints, which reply directly.
 const DirectAnnotation = "minato.io/direct-server-return"
 
+// maxDirectPorts bounds the time for which one Service delays others, because each port has its own buckets.
+const maxDirectPorts = 64
+
 // DirectObstacle says why the Service's own settings rule out direct server return. It is zero if they allow it.
 func (s *Service) DirectObstacle() Finding {
 	switch {
@@ -19,6 +22,8 @@ func (s *Service) DirectObstacle() Finding {
 	case s.SessionAffinity > 0:
 		return SettingIgnored.With("session affinity needs all connections of a client on one node",
 			"remove the annotation or the affinity")
+	case len(s.Ports) > maxDirectPorts:
+		return SettingIgnored.Findingf("it is only for Services with up to %d ports", maxDirectPorts)
 	case !slices.ContainsFunc(s.Ports, func(p Port) bool { return p.Protocol == TCP }):
 		return SettingIgnored.Findingf("it is only for TCP ports")
 	}

@@ -81,8 +81,8 @@ func (all *Drains) Update(next *Snapshot, now time.Time) {
 }
 
 // watch starts the timers of the backends that have left before the annotation or this process came. Conntrack does not
-// say whose the removed ones were, and an address may still have the connections of its former Service. So a tenant
-// cannot end those by taking over an external address, or by creating a Service.
+// say whose the removed ones were, and an address may still have the connections of its former Service. So external
+// addresses and new Services count only at the start of a process, which has no other way to finish a drain.
 func (d *drain) watch(c ServiceChange, starting bool, now time.Time) {
 	d.annotated, d.unused, d.used = now, map[BackendKey]departure{}, map[BackendKey]*Backend{}
 	for b := range c.New.AllBackends() {

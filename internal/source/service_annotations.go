@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/text/typo"
 )
 
 // ignoreAnnotation reports that the Service works as without one of minato's annotations. why has the reason.
@@ -14,9 +15,24 @@ func (w *warnings) ignoreAnnotation(key string, why model.Finding) {
 	w.add(why.CausedBy(model.KindAnnotation, model.ObjectName{Name: key}))
 }
 
+// ownAnnotation returns one of minato's annotations, and reports a misspelled one.
+func ownAnnotation(annotations map[string]string, key string, w *warnings) (text string, given bool) {
+	misspelled := ""
+	for other := range annotations {
+		if typo.Similar(other, key) {
+			misspelled = max(misspelled, other)
+		}
+	}
+	if misspelled != "" {
+		w.ignoreAnnotation(misspelled, model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", key))
+	}
+	text, given = annotations[key]
+	return text, given
+}
+
 // drainTimeout returns nil if the annotation is missing or unusable.
 func drainTimeout(s *model.Service, annotations map[string]string, w *warnings) *time.Duration {
-	text, given := annotations[model.DrainAnnotation]
+	text, given := ownAnnotation(annotations, model.DrainAnnotation, w)
 	if !given {
 		return nil
 	}
@@ -38,7 +54,7 @@ func drainTimeout(s *model.Service, annotations map[string]string, w *warnings) 
 }
 
 func directReturn(s *model.Service, annotations map[string]string, w *warnings) bool {
-	text, given := annotations[model.DirectAnnotation]
+	text, given := ownAnnotation(annotations, model.DirectAnnotation, w)
 	if !given {
 		return false
 	}

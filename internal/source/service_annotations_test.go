@@ -43,6 +43,14 @@ func TestDirectServerReturnWorksOrIsReported(t *testing.T) {
 			o.OwnerReferences = []metav1.OwnerReference{{APIVersion: "gateway.networking.k8s.io/v1", Kind: "Gateway",
 				UID: "1", Controller: new(true)}}
 		},
+		"up to 64 ports": func(o *corev1.Service) {
+			for n := range int32(63) {
+				o.Spec.Ports = append(o.Spec.Ports, corev1.ServicePort{Port: 1000 + n})
+			}
+		},
+		"write minato.io/direct-server-return": func(o *corev1.Service) {
+			o.Annotations = map[string]string{"minato.io/direct-server-retrun": "true"}
+		},
 		"only for TCP ports": func(o *corev1.Service) { o.Spec.Ports = o.Spec.Ports[:1] },
 	} {
 		o := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1", Type: corev1.ServiceTypeLoadBalancer,

@@ -114,7 +114,8 @@ func (c Client) Dial(within time.Duration) (*Conn, error) {
 
 // Ask sends a request with a body of some bytes, and returns the page.
 func (c *Conn) Ask(path string, bytes int) (string, error) {
-	_ = c.SetDeadline(time.Now().Add(timeout)) // Write fails too then
+	// A dead node is NotReady after 50 s, and TCP may wait as long again before it repeats the request.
+	_ = c.SetDeadline(time.Now().Add(2 * timeout)) // Write fails too then
 	head := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: web\r\nContent-Length: %d\r\n\r\n", path, bytes)
 	if _, err := c.Write(append(head, make([]byte, bytes)...)); err != nil {
 		return "", err

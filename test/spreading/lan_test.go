@@ -102,6 +102,9 @@ func TestConnectionsSurviveTheAnnouncingNode(t *testing.T) {
 		link := func(state string, heard model.PeerState) {
 			shell(t, l.bridge, "ip link set spread%d %s", dead.Addrs[0].As4()[3], state)
 			l.changePeer(dead, func(p *model.Peer) { p.State = heard })
+			node := *dead.Node
+			node.Ready = heard == model.PeerFit
+			l.Edit(func(e *model.Edit) { e.SetNode(&node) })
 			l.Set(l.web("r r r"), nil)
 		}
 		held.Add(c, 30).Wait()
@@ -113,6 +116,35 @@ func TestConnectionsSurviveTheAnnouncingNode(t *testing.T) {
 		link("master lan", model.PeerFit)
 		l.settle()
 		held.End("its return", "")
+	}
+}
+
+func TestConnectionsSurviveAHungAgentAndAnOutageOfItsNode(t *testing.T) {
+	l := NewLAN(t, 3)
+	l.Set(l.web("r r r"), nil)
+	conns, hung := map[*Conn]bool{}, l.Announcer(Addrs[0].Addr())
+	for range 60 {
+		conn := l.Clients[0].MustDial(t)
+		conns[conn] = strings.HasPrefix(conn.Pod, hung.Name)
+	}
+	for _, c := range []struct {
+		state model.PeerState
+		link  string
+	}{{model.PeerSilent, "master lan"}, {model.PeerStopped, "nomaster"}, {model.PeerSilent, "master lan"}} {
+		shell(t, l.bridge, "ip link set spread%d %s", hung.Addrs[0].As4()[3], c.link)
+		l.changePeer(hung, func(p *model.Peer) { p.State = c.state })
+		for _, pods := range []string{"r r rrrr", "r rrrr r"} {
+			l.Set(l.web(pods), hung)
+			l.settle()
+			for conn, there := range conns {
+				if there && c.link == "nomaster" {
+					continue
+				}
+				if _, err := conn.Ask("/", 0); err != nil {
+					t.Fatalf("%+v: %s: %v", c, conn.Pod, err)
+				}
+			}
+		}
 	}
 }
 

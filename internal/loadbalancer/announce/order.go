@@ -55,6 +55,9 @@ func Orders(members []Member) (orders [Buckets][]int) {
 	}
 	for b := range orders {
 		orders[b] = orders[b][:min(len(members), MaxOrder)]
+		slices.SortStableFunc(orders[b], func(i, j int) int { // a dead node would hide those after it
+			return model.CompareBool(members[i].Unheard, members[j].Unheard)
+		})
 	}
 	return orders
 }

@@ -2,6 +2,7 @@ package announce
 
 import (
 	"net/netip"
+	"time"
 
 	"minato/internal/model"
 )
@@ -16,10 +17,11 @@ type Spread struct {
 
 // Member is a node that may have connections. A node without endpoints is one too: its pods may still run.
 type Member struct {
-	Node   string
-	Addr   netip.Addr
-	Weight int  // its endpoints that get new connections
-	Host   bool // it has an endpoint, in any condition
+	Node    string
+	Addr    netip.Addr
+	Weight  int  // its endpoints that get new connections
+	Host    bool // it has an endpoint, in any condition
+	Unheard bool // no heartbeats come, so the node may be dead, or have old orders
 }
 
 // Direct returns the Services of the address that ask for direct server return.
@@ -62,11 +64,15 @@ func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []neti
 			endpoints = len(model.Select(s, f, n, model.Outside).Backends)
 		}
 		why := unreachable(p, m.Addr, subnets)
+		if p.State == model.PeerSilent && (why != 0 || givesUp(s, n)) {
+			why = NodeSilent
+		}
 		if why == 0 {
 			why = a.unfitToShare(n, endpoints)
 			if why == 0 {
 				m.Weight = endpoints
 			}
+			m.Unheard = m.Weight == 0 && (p.State == model.PeerSilent || p.State == model.PeerStopped)
 			out.Members = append(out.Members, m)
 		}
 		if why != 0 && endpoints > 0 {
@@ -76,11 +82,18 @@ func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []neti
 	return out
 }
 
+// SettleTime is how long nodes may disagree about the members without resetting a connection.
+const SettleTime = 5 * time.Second
+
+// givesUp reports whether the connections to a silent node may be reset. Its agent may only hang, so that takes a
+// second witness, or a Service that asks for such early resets.
+func givesUp(s *model.Service, n *model.Node) bool {
+	return !n.Ready || s.DrainTimeout != nil && *s.DrainTimeout <= SettleTime
+}
+
 // unreachable says why no packet may be passed to a node; 0 if it may.
 func unreachable(p model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
 	switch {
-	case p.State == model.PeerSilent:
-		return NodeSilent
 	case !p.Spreads:
 		return NoSpreading
 	case !addr.IsValid():

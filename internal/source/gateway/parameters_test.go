@@ -120,7 +120,7 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		"whitelist-source-ranges: 10.0.0.0/8", "whitelistSourceRange: 10.0.0.0/8", "global-auth-ur: 'http://a'",
 		"configuration-snippet: 'deny all;'", "configuration-snipet: 'deny all;'", "snippets: 'deny all;'",
 		"block-external-access: 'yes'", "block-external-access: ''", "blok-external-access: 'true'",
-		"blockExternalAccess: 'true'",
+		"blockExternalAccess: 'true'", "block-external-acess: ''",
 		"authurl: 'http://a'", "auht-url: 'http://a'",
 		"auth-url: 'http://a'", "authType: basic", "auth-tls-verify-client: 'on'", "global-auth-signin: 'http://a'",
 		"use-forwarded-headers: 'true'", "use-proxy-protocol: 'true', proxy-real-ip-cidr: 10.0.0.0/33"} {

@@ -203,7 +203,7 @@ const guardKeys = "main-snippet stream-snippet modsecurity-snippet configuration
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
 func mayProtect(key, value string) bool {
-	if key == model.InternalKey {
+	if key == model.InternalKey || value == "" && meantKey(model.InternalKey, key) != "" {
 		return !isFalse(value)
 	}
 	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -19,12 +18,9 @@ const (
 	tableName = "minato-direct"
 
 	setPorts     = "ports"     // address . port
-	setUnsettled = "unsettled" // address . port whose orders have changed within settleTime
+	setUnsettled = "unsettled" // address . port whose orders have changed within announce.SettleTime
 	setFirst     = "first"     // address . port . bucket -> the first node of the order, unless that is this one
 	setNext      = "next"      // address . port . bucket -> the node after this one
-
-	// settleTime is how long nodes may disagree without resetting a connection.
-	settleTime = 5 * time.Second
 )
 
 // A packet that was passed on has a TTL of the form 101D HHHH, which no usual client's packet has. The kernel lowers it
@@ -164,7 +160,7 @@ func (r rules) install(b *nfnl.Batch) {
 	set := nfnl.Set{Family: f, Table: tableName, Name: setPorts, KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
 		KeyLen: h.AddrLen + 4}
 	b.AddSet(set)
-	set.Name, set.Flags, set.DefaultTimeoutMS = setUnsettled, nfnl.Timeout, uint64(settleTime.Milliseconds())
+	set.Name, set.Flags, set.DefaultTimeoutMS = setUnsettled, nfnl.Timeout, uint64(announce.SettleTime.Milliseconds())
 	b.AddSet(set)
 	for _, name := range hopSets {
 		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: name, Flags: nfnl.Map, KeyLen: h.AddrLen + 8,

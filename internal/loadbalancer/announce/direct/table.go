@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/sys/nfnl"
@@ -119,12 +120,19 @@ func (t *table) change(changes ports) (err error) {
 			t.have = nil
 		}
 	}()
-	// The doubts come first, because a look-up may miss an element that is being replaced.
-	if err := t.commit(t.doubts(changes)); err != nil {
-		return err
-	}
-	const portsAtOnce = 16 // for short transactions
-	for some := range slices.Chunk(slices.Collect(maps.Keys(changes)), portsAtOnce) {
+	const portsAtOnce = 16 // for short transactions; all nodes write them in the same order
+	var doubted time.Time
+	for left := slices.SortedFunc(maps.Keys(changes), netip.AddrPort.Compare); len(left) > 0; {
+		// The doubts come first, because a look-up may miss an element that is being replaced. They must not expire
+		// during a long change.
+		if time.Since(doubted) > time.Second {
+			if err := t.commit(t.doubts(left)); err != nil {
+				return err
+			}
+			doubted = time.Now()
+		}
+		some := left[:min(len(left), portsAtOnce)]
+		left = left[len(some):]
 		b := nfnl.NewBatch()
 		for _, at := range some {
 			t.write(b, at, changes[at])
@@ -137,14 +145,14 @@ func (t *table) change(changes ports) (err error) {
 }
 
 // doubts returns a transaction that lists the changed ports as unsettled, and restarts the timeouts of those that are.
-func (t *table) doubts(changes ports) *nfnl.Batch {
+func (t *table) doubts(changed []netip.AddrPort) *nfnl.Batch {
 	b := nfnl.NewBatch()
 	if len(t.have) == 0 {
 		t.remove(b)
 		t.install(b)
 	}
 	var keys []nfnl.Element
-	for at := range changes {
+	for _, at := range changed {
 		keys = append(keys, nfnl.Element{Key: portKey(at)})
 	}
 	b.AddElements(t.family, tableName, setUnsettled, keys...)
