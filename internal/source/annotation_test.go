@@ -8,13 +8,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/model"
-	"minato/internal/source"
+	"minato/internal/source/ingress"
 )
 
 const nginx = "nginx.ingress.kubernetes.io/"
 
 func annotated(key, value string) *model.Ingress {
-	return source.Ingress(&networkingv1.Ingress{
+	return ingress.Read(&networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site", Annotations: map[string]string{key: value}},
 	})
 }
@@ -66,7 +66,7 @@ func TestAnnotationsThatKeepRequestsOut(t *testing.T) {
 }
 
 func TestAnAliasThatIsAHostAlreadyAddsNothing(t *testing.T) {
-	i := source.Ingress(&networkingv1.Ingress{
+	i := ingress.Read(&networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{nginx + "server-alias": "a.example.com, b.example.com"}},
 		Spec:       networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{{Host: "a.example.com"}}},
 	})

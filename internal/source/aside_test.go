@@ -15,6 +15,8 @@ import (
 	"minato/internal/route/table"
 	"minato/internal/source"
 	"minato/internal/source/file"
+	"minato/internal/source/ingress"
+	"minato/internal/source/metallb"
 	"minato/internal/source/trial"
 )
 
@@ -31,7 +33,7 @@ func cluster(t testing.TB) *source.Builder {
 	}
 	b := source.NewBuilder()
 	o.Fill(b)
-	readIngress(b, shop("open", "/"), works(source.Ingress))
+	readIngress(b, shop("open", "/"), works(ingress.Read))
 	return b
 }
 
@@ -172,7 +174,7 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 	planFails := func(bad func(*model.Ingress) bool) func(*source.Builder, *networkingv1.Ingress) {
 		return func(b *source.Builder, o *networkingv1.Ingress) {
 			good := b.Current()
-			readIngress(b, o, works(source.Ingress))
+			readIngress(b, o, works(ingress.Read))
 			b.Isolate(good, failing(func(s *model.Snapshot) bool {
 				return s.Ingress(web("admin")) != nil && bad(s.Ingress(web("admin")))
 			}))
@@ -207,17 +209,17 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := cluster(t)
 			if c.before != nil {
-				readIngress(b, c.before, works(source.Ingress))
+				readIngress(b, c.before, works(ingress.Read))
 			}
 			c.setAside(b, c.now)
 			readService(b, newService("db", "10.96.0.2", ""), works(source.Service))
-			readIngress(b, shop("third", "/third"), works(source.Ingress))
+			readIngress(b, shop("third", "/third"), works(ingress.Read))
 			s := b.Current()
 			wantAside(t, s, "Ingress default/admin")
 			if admin, other := answerer(t, s, "/admin/x"), answerer(t, s, "/x"); admin != c.admin || other != c.other {
 				t.Errorf("/admin/x: %s, /x: %s; want %s and %s", admin, other, c.admin, c.other)
 			}
-			readIngress(b, shop("admin", "/new"), works(source.Ingress))
+			readIngress(b, shop("admin", "/new"), works(ingress.Read))
 			if wantAside(t, b.Current()); answerer(t, b.Current(), "/new") != "admin" {
 				t.Error("the corrected Ingress is not in force")
 			}
@@ -227,7 +229,7 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 
 func TestPasswordsThatCannotBeReadCloseTheirIngressAndAreNotQuoted(t *testing.T) {
 	b := cluster(t)
-	readIngress(b, shop("admin", "/admin", "auth-type", "basic", "auth-secret", "users"), works(source.Ingress))
+	readIngress(b, shop("admin", "/admin", "auth-type", "basic", "auth-secret", "users"), works(ingress.Read))
 	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "users"},
 		Data: map[string][]byte{"auth": []byte("bob:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=")}}
 	b.Update(func(b *source.Batch) { source.Take(b, &b.Passwords, source.Read(secret, works(source.Passwords))) })
@@ -252,7 +254,7 @@ func TestAConfigMapOfIngressNginxThatCannotBeReadClosesItsClass(t *testing.T) {
 	new(file.Objects).Fill(b)
 	adopted := shop("open", "/")
 	adopted.Annotations["kubernetes.io/ingress.class"] = "nginx"
-	readIngress(b, adopted, works(source.Ingress))
+	readIngress(b, adopted, works(ingress.Read))
 	o := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"}}
 	for i, want := range []string{"closed", "open", "closed"} {
 		convert := works(source.ControllerConfig)
@@ -273,12 +275,12 @@ func TestPoolsThatCannotBeReadAreAnErrorOfTheConfiguration(t *testing.T) {
 	b := cluster(t)
 	pools := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
 		Data: map[string]string{"config": "address-pools: [{name: a, protocol: layer2, addresses: [192.0.2.0/24]}]"}}
-	bad := panics[*corev1.ConfigMap, *source.PoolConfig]
+	bad := panics[*corev1.ConfigMap, *metallb.PoolConfig]
 	for i, step := range []struct {
-		convert func(*corev1.ConfigMap) (*source.PoolConfig, bool)
+		convert func(*corev1.ConfigMap) (*metallb.PoolConfig, bool)
 		pools   int
 		problem bool
-	}{{bad, 0, true}, {source.PoolsIn(source.PoolConfigNamespace), 1, false}, {bad, 1, true}} {
+	}{{bad, 0, true}, {metallb.PoolsIn(metallb.PoolConfigNamespace), 1, false}, {bad, 1, true}} {
 		b.Update(func(b *source.Batch) { source.Take(b, &b.Pools, source.Read(pools, step.convert)) })
 		if l := b.Current().LoadBalancing; len(l.Pools) != step.pools || (l.Problem != "") != step.problem {
 			t.Errorf("step %d: %d pools, problem %q", i, len(l.Pools), l.Problem)
@@ -327,7 +329,7 @@ func TestIsolateFindsEveryCulpritAmongManyServicesWithFewTrials(t *testing.T) {
 func TestAnIngressThatPanicsWithAnotherOneIsTakenWhenThatIsDeleted(t *testing.T) {
 	b := cluster(t)
 	good := b.Current()
-	readIngress(b, shop("second", "/second"), works(source.Ingress))
+	readIngress(b, shop("second", "/second"), works(ingress.Read))
 	b.Isolate(good, failing(func(s *model.Snapshot) bool {
 		return s.Ingress(web("open")) != nil && s.Ingress(web("second")) != nil
 	}))

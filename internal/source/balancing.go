@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"minato/internal/model"
+	"minato/internal/source/metallb"
 )
 
 // LoadBalancerDefaults are the settings of load balancing that do not come from the API.
@@ -23,17 +24,19 @@ type LoadBalancerDefaults struct {
 	Links    *model.NodeLinks
 
 	// These two must be set before any object is known.
-	PoolNamespace string // empty: PoolConfigNamespace
+	PoolNamespace string // empty: metallb.PoolConfigNamespace
 	Class         string // see model.LoadBalancing
 }
 
 // Namespace returns the namespace of the pools.
-func (d LoadBalancerDefaults) Namespace() string { return cmp.Or(d.PoolNamespace, PoolConfigNamespace) }
+func (d LoadBalancerDefaults) Namespace() string {
+	return cmp.Or(d.PoolNamespace, metallb.PoolConfigNamespace)
+}
 
 // SetPoolNamespace checks a name, and sets it. An empty one stands for the default.
 func (d *LoadBalancerDefaults) SetPoolNamespace(name string) error {
 	if name != "" && len(validation.IsDNS1123Label(name)) > 0 {
-		return fmt.Errorf("%q is not the name of a namespace, such as %s", name, PoolConfigNamespace)
+		return fmt.Errorf("%q is not the name of a namespace, such as %s", name, metallb.PoolConfigNamespace)
 	}
 	d.PoolNamespace = name
 	return nil
@@ -66,16 +69,6 @@ type Rival struct {
 	Speaker string // the node, if the pod is a speaker
 }
 
-// PoolsIn returns a pure function that converts the ConfigMap PoolConfigName of a namespace; ok is false for any other.
-func PoolsIn(namespace string) func(*corev1.ConfigMap) (c *PoolConfig, ok bool) {
-	return func(o *corev1.ConfigMap) (*PoolConfig, bool) {
-		if o.Namespace != namespace || o.Name != PoolConfigName {
-			return nil, false
-		}
-		return poolsOfConfigMap(o), true
-	}
-}
-
 // RivalLabels select the pods of MetalLB: those of its manifests, and those of its Helm chart.
 var RivalLabels = [2]string{"app=metallb", "app.kubernetes.io/name=metallb"}
 
@@ -91,7 +84,7 @@ func HasRivalLabel(labels map[string]string) bool {
 // of a node. It need not be ready: MetalLB's controller changes Services before that.
 func RivalPod(o *corev1.Pod) (r Rival, ok bool) {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
-	r = Rival{Pod: NameOf(o),
+	r = Rival{Pod: model.NameOf(o),
 		Idle: o.DeletionTimestamp != nil || !slices.ContainsFunc(o.Status.ContainerStatuses, running)}
 	if o.Labels["component"] == "speaker" || o.Labels["app.kubernetes.io/component"] == "speaker" {
 		r.Speaker = o.Spec.NodeName
@@ -104,14 +97,10 @@ func RivalPod(o *corev1.Pod) (r Rival, ok bool) {
 func (w *world) commitLoadBalancing(e *model.Edit, namespaces, nodes bool) {
 	bgpListed, bgpChanged := w.bgpState()
 	rejoin := namespaces || bgpChanged || w.Pools.dirty() || w.AddressPools.dirty() || w.Advertisements.dirty() ||
-		nodes && len(w.custom.bgp.labels) > 0 // the nodes decide whether the selectors of two objects overlap
-	config := w.Pools.all()[model.ObjectName{Namespace: w.LoadBalancing.Namespace(), Name: PoolConfigName}]
-	if config.replaces(w.validPools) {
-		w.validPools = config
-	}
+		nodes && w.metalLB.BGPSelectsNodes() // the nodes decide whether the selectors of two objects overlap
 	if rejoin {
-		w.custom.join(&w.Batch, cmp.Or(w.validPools, &PoolConfig{}))
-		if keys := w.custom.nodeLabels(); !maps.Equal(keys, w.nodeLabels) {
+		w.metalLB.Join(w.metalLBObjects())
+		if keys := w.metalLB.NodeLabels(); !maps.Equal(keys, w.nodeLabels) {
 			w.nodeLabels = keys
 			for _, n := range w.Nodes.known {
 				e.SetNode(w.node(n))
@@ -122,80 +111,18 @@ func (w *world) commitLoadBalancing(e *model.Edit, namespaces, nodes bool) {
 		w.ownSpeakers = w.withoutSpeaker()
 	}
 	if !w.Pools.listed || !w.AddressPools.listed || !w.Advertisements.listed || !bgpListed || !w.Rivals.listed ||
-		!w.ChartRivals.listed || w.custom.bgp.needsSecrets && !w.BGPSecrets.listed {
+		!w.ChartRivals.listed || w.metalLB.NeedsSecrets() && !w.BGPSecrets.listed {
 		return
 	}
 	l := &model.LoadBalancing{Networks: w.LoadBalancing.Networks, Taken: w.LoadBalancing.Taken,
-		Links: w.LoadBalancing.Links, Class: w.LoadBalancing.Class, Peers: w.custom.bgp.joined,
+		Links: w.LoadBalancing.Links, Class: w.LoadBalancing.Class,
 		Advice: w.LoadBalancing.Advice, Elsewhere: w.elsewhere(), APIAddrs: w.APIAddrs}
 	if l.Elsewhere != "" {
 		l.TakenOver = w.ownSpeakers
 	}
-	if !w.custom.poolsHere {
-		w.LoadBalancing.configure(l, config, w.validPools)
-		l.Objects, l.Notes = append(l.Objects, w.custom.objects...), append(l.Notes, w.custom.notes...)
-	} else {
-		l.Origin = "the IPAddressPools in namespace " + w.LoadBalancing.Namespace()
-		l.Pools, l.Objects, l.Notes, l.Problem = w.custom.joined, w.custom.objects, w.custom.notes, w.custom.problem
-		if config != nil {
-			l.Pools = append(slices.Clip(l.Pools), w.validPools.replaced()...)
-			l.Objects = append(slices.Clip(l.Objects), config.object())
-			text := "IPAddressPools have taken the place of this ConfigMap, so Services only keep the addresses that they " +
-				"have from it; delete it"
-			if w.validPools != nil && len(w.validPools.peers) > 0 && w.custom.bgp.fromConfigMap {
-				text += " when BGPPeers exist for its peers, which are still used"
-			}
-			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{Object: config.object(), Reason: model.NotServed,
-				Text: text})
-		}
-	}
-	if config != nil {
-		for _, text := range config.Faults {
-			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{Object: config.object(), Reason: model.InvalidConfig,
-				Text: text})
-		}
-	}
-	w.custom.noteIgnored(l)
+	w.metalLB.Fill(l, w.LoadBalancing.Namespace(), w.LoadBalancing.Pools)
 	e.SetLoadBalancing(l)
 	w.followPools(e, l)
-}
-
-// replaced returns the pools for a time in which others take their place. Without them, a Service would lose its
-// address if its new pool is not the first one that is created.
-func (c *PoolConfig) replaced() (pools []model.Pool) {
-	if c == nil {
-		return nil
-	}
-	for _, p := range c.Pools {
-		p.Replaced = true
-		pools = append(pools, p)
-	}
-	return pools
-}
-
-// configure sets the pools of MetalLB's ConfigMap, or the default pools if there is no ConfigMap. newest is the present
-// configuration, and valid is the last one without an error; each may be nil.
-func (d LoadBalancerDefaults) configure(l *model.LoadBalancing, newest, valid *PoolConfig) {
-	origin := "ConfigMap " + d.Namespace() + "/" + PoolConfigName
-	switch {
-	case newest == nil && len(d.Pools) > 0:
-		l.Pools, l.Origin = d.Pools, "the default, because there is neither an IPAddressPool nor "+origin
-		return
-	case newest == nil:
-		l.Origin = "nothing, because there is neither an IPAddressPool nor " + origin
-		return
-	}
-	l.Origin, l.Objects = origin, []model.ConfigObject{newest.object()}
-	if valid != nil {
-		l.Pools = valid.Pools
-		for _, text := range valid.Unused {
-			l.Notes = append(l.Notes, model.ConfigNote{Object: newest.object(), Reason: model.NotServed, Text: text})
-		}
-	}
-	if newest.Err != nil {
-		l.Problem = newest.Err.Error()
-		l.Notes = append(l.Notes, model.ConfigNote{Object: newest.object(), Reason: model.InvalidConfig, Text: l.Problem})
-	}
 }
 
 // rivals yields the pods of MetalLB in the namespace of the pools. Anybody can label a pod in another one.
@@ -233,4 +160,37 @@ func (w *world) withoutSpeaker() (nodes []string) {
 	}
 	slices.Sort(nodes)
 	return nodes
+}
+
+// bgpState reports whether all BGPKinds were read, and whether they or the Secrets have changed since the last join.
+func (b *Batch) bgpState() (listed, changed bool) {
+	listed, changed = true, b.BGPSecrets.dirty()
+	for _, s := range []*Objects[*metallb.BGPObject]{&b.BGPPeers, &b.BGPAdvertisements, &b.BFDProfiles, &b.Communities} {
+		listed, changed = listed && s.listed, changed || s.dirty()
+	}
+	return listed, changed
+}
+
+// metalLBObjects returns what the configuration is made of. Afterwards, none of MetalLB's objects counts as changed.
+func (b *Batch) metalLBObjects() *metallb.Objects {
+	namespace := b.LoadBalancing.Namespace()
+	o := &metallb.Objects{Namespace: namespace, Nodes: b.Nodes.known, OneNode: b.OneNode,
+		ConfigMap:    b.Pools.all()[model.ObjectName{Namespace: namespace, Name: metallb.PoolConfigName}],
+		AddressPools: b.AddressPools.all(), Advertisements: b.Advertisements.all(), BGPPeers: b.BGPPeers.all(),
+		BGPAdvertisements: b.BGPAdvertisements.all(), BFDProfiles: b.BFDProfiles.all(), Communities: b.Communities.all(),
+		BGPSecrets: b.BGPSecrets.all(), SecretsRefused: b.BGPSecrets.refused, AssumeBGPSecrets: b.AssumeBGPSecrets}
+	o.Namespaces = func(by model.Selectors) (selected []string) {
+		for _, n := range b.Namespaces.known {
+			if by.Match(n.Labels) {
+				selected = append(selected, n.Name)
+			}
+		}
+		return selected
+	}
+	for _, k := range BGPKinds() {
+		if k.Objects(b).refused {
+			o.Refused = append(o.Refused, k.Resource)
+		}
+	}
+	return o
 }

@@ -14,12 +14,13 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // bgpFields makes objects of the kinds for BGP, for a fuzzer.
 func bgpFields(c *choices, selectors func() []fields) (all []fields) {
 	add := func(kind string, spec fields) {
-		all = append(all, apiFields(source.MetalLBVersion, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
+		all = append(all, apiFields(metallb.Version, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
 			fields{"spec": spec}))
 	}
 	for range c.below(4) {
@@ -50,7 +51,7 @@ func withBGP(t *testing.T, kind, spec string) *source.Builder {
 		noCustomPools(batch)
 		for _, k := range source.BGPKinds() {
 			if k.Name == kind {
-				k.Objects(batch).Set(source.ReadBGP(&u))
+				k.Objects(batch).Set(metallb.ReadBGP(&u))
 			}
 		}
 	})
@@ -172,9 +173,9 @@ func TestAPasswordIsInNoFormOfTheConfiguration(t *testing.T) {
 
 func TestTheConfigurationIsUnknownUntilAllListsForBGPWereRead(t *testing.T) {
 	lists := []func(*source.Batch){func(b *source.Batch) { b.BGPSecrets.Replace(nil) }}
-	objects := map[string][]*source.BGPObject{"BGPPeer": {source.ReadBGP(&unstructured.Unstructured{
+	objects := map[string][]*metallb.BGPObject{"BGPPeer": {metallb.ReadBGP(&unstructured.Unstructured{
 		Object: map[string]any{"kind": "BGPPeer",
-			"metadata": map[string]any{"namespace": source.PoolConfigNamespace, "name": "router"},
+			"metadata": map[string]any{"namespace": metallb.PoolConfigNamespace, "name": "router"},
 			"spec": map[string]any{"myASN": 1, "peerASN": 2, "peerAddress": "192.0.2.1",
 				"passwordSecret": map[string]any{"name": "md5"}}}})}}
 	for _, k := range source.BGPKinds() {
@@ -258,7 +259,7 @@ func TestAPeerThatCannotBeReadIsSetAsideAndKeepsItsSession(t *testing.T) {
 	u.SetName("x")
 	b.Update(func(b *source.Batch) {
 		source.Take(b, &b.BGPPeers,
-			source.Read(&u, func(*unstructured.Unstructured) (*source.BGPObject, bool) { panic("on purpose") }))
+			source.Read(&u, func(*unstructured.Unstructured) (*metallb.BGPObject, bool) { panic("on purpose") }))
 	})
 	if s := b.Current(); len(s.SetAside) != 1 || len(s.LoadBalancing.Peers) != 1 || len(s.LoadBalancing.Notes) != 1 {
 		t.Errorf("got %v and %+v", s.SetAside, s.LoadBalancing)
@@ -268,9 +269,9 @@ func TestAPeerThatCannotBeReadIsSetAsideAndKeepsItsSession(t *testing.T) {
 func TestThePasswordInASecretEndsBeforeItsNewline(t *testing.T) {
 	for _, text := range []string{"sesame ", "sesame \n", "sesame \r\n"} {
 		b := withBGP(t, "BGPPeer", peer+"passwordSecret: {name: md5}")
-		secret, _ := source.BGPSecretOf(&corev1.Secret{Data: map[string][]byte{"password": []byte(text)},
+		secret, _ := metallb.BGPSecretOf(&corev1.Secret{Data: map[string][]byte{"password": []byte(text)},
 			ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "md5"}})
-		b.Update(func(b *source.Batch) { b.BGPSecrets.Replace([]source.BGPSecret{secret}) })
+		b.Update(func(b *source.Batch) { b.BGPSecrets.Replace([]metallb.BGPSecret{secret}) })
 		if got := string(b.Current().LoadBalancing.Peers[0].Session.Password); got != "sesame " {
 			t.Errorf("%q gives the password %q", text, got)
 		}

@@ -11,8 +11,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"minato/internal/source/ingress"
 	"minato/internal/source/nginx"
-	"minato/internal/text/plural"
 	"minato/internal/text/regexsize"
 )
 
@@ -27,15 +27,6 @@ const (
 	maxRoutes       = 50_000    // of an Ingress
 	maxRegexSize    = regexsize.Max
 	maxKeySize      = 10_000 // bytes; enough for RSA with 16,384 bits
-	maxPoolRanges   = 5_000  // of an IPAddressPool, or of MetalLB's ConfigMap
-
-	maxCommunities      = 200   // of a BGPAdvertisement, so that a route fits into one BGP message
-	maxDerivedSelectors = 1_000 // of a BGPPeer, after the nodes of its duplicates were taken from it
-
-	// The sizes of the parts for BGP in MetalLB's ConfigMap, in keys and values. What an alias stands for counts again.
-	maxBGPConfig = 100_000
-	maxBGPEntry  = 5_000
-	minBGPEntry  = 50 // a smaller entry counts as this
 )
 
 // CheckSize returns an error if reading and planning an API object would take too much time or memory.
@@ -82,7 +73,7 @@ func atMost(limit int, what string, factors ...int) error {
 }
 
 func checkIngressSize(o *networkingv1.Ingress) error {
-	aliases, hosts, paths := len(list(o.Annotations[nginx.Prefix+"server-alias"])), len(o.Spec.Rules), 0
+	aliases, hosts, paths := ingress.CountAliases(o.Annotations), len(o.Spec.Rules), 0
 	size := regexsize.Of(o.Annotations[nginx.Prefix+"canary-by-header-pattern"])
 	for _, t := range o.Spec.TLS {
 		hosts += max(1, len(t.Hosts))
@@ -103,13 +94,4 @@ func checkIngressSize(o *networkingv1.Ingress) error {
 		atMost(maxRoutes, "paths, counted again for each alias", paths, 1+aliases),
 		atMost(maxRoutes, "entries in spec.tls, counted again for each alias", len(o.Spec.TLS), 1+aliases),
 		atMost(maxRegexSize, "or more steps in regular expressions, counted again for each alias", size, 1+aliases))
-}
-
-// fewReasons shortens the reasons for closing an Ingress, because each of its routes repeats them.
-func fewReasons(all []string) []string {
-	all = plural.Few(all, maxWarnings)
-	for i, reason := range all {
-		all[i] = fmt.Sprintf("%.500s", reason)
-	}
-	return all
 }

@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/source"
 	"minato/internal/source/file"
+	"minato/internal/source/ingress"
 )
 
 // numbered returns n texts. In the format, # stands for the number, and @ for two bytes of an address.
@@ -103,7 +104,7 @@ func TestAnObjectThatIsTooLargeIsSetAside(t *testing.T) {
 		if got := answerer(t, b.Current(), "/"); got != "open" {
 			t.Errorf("before Ingress %s, the host is %s", o.Name, got)
 		}
-		readIngress(b, o, works(source.Ingress))
+		readIngress(b, o, works(ingress.Read))
 	}
 	s := b.Current()
 	want := "Service default/web is set aside, because it has 1000040000 pairs of a port and an address, and the limit " +

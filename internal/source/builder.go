@@ -28,7 +28,7 @@
 //	                 and with the ConfigMap of a controller that was taken over (ingress_controller.go)
 //	referrers.go     finds the Ingresses that refer to a changed object
 //	gateways.go      joins the objects of the Gateway API, with package source/gateway
-//	balancing.go     joins what the allocation of load balancer addresses depends on
+//	balancing.go     joins what the allocation of load balancer addresses depends on, with package source/metallb
 //	agents.go        finds the nodes that have a live agent
 //	policy.go        the rules of the nodes' administrator
 //	subscribers.go   notifies readers of new snapshots
@@ -37,12 +37,8 @@
 //	author.go        finds out which program has written the load balancer status of a Service
 //	slice.go         converts EndpointSlices, with intern.go (shared strings)
 //	node.go          converts Nodes
-//	ingress.go       converts Ingresses, with annotation.go (what they demand) and certificate.go (Secrets, classes)
+//	certificate.go   converts Secrets and IngressClasses; package source/ingress converts Ingresses
 //	passwords.go     reads the Secrets with the users of Ingresses; headers.go reads the ConfigMaps with their headers
-//	metallb.go       converts MetalLB's custom resources, which addresspools.go joins
-//	bgpobjects.go    converts those for BGP, with bgppeer.go and bgpadvertisement.go
-//	bgpjoin.go       joins them; bgpnotes.go finds the settings that have no effect
-//	poolconfig.go    reads MetalLB's ConfigMap, with bgpconfig.go and strictyaml.go
 //	dnsconfig.go     reads the ConfigMaps of CoreDNS
 //	parse.go         reads addresses, ports and protocols as Kubernetes does
 package source

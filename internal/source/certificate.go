@@ -10,6 +10,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"minato/internal/model"
+	"minato/internal/source/ingress"
 )
 
 // SecretObject is a Secret with its certificate, or the reason why it has none.
@@ -49,7 +50,7 @@ func NoSecret(name model.ObjectName, refused error) *SecretObject {
 // NamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. Only the certificate holds the key, and
 // no error text contains any part of it.
 func NamedSecret(o *corev1.Secret) *SecretObject {
-	out := &SecretObject{Name: NameOf(o), cas: withoutBOMs(o.Data["ca.crt"]), revoked: withoutBOMs(o.Data["ca.crl"])}
+	out := &SecretObject{Name: model.NameOf(o), cas: withoutBOMs(o.Data["ca.crt"]), revoked: withoutBOMs(o.Data["ca.crl"])}
 	out.authorities = sync.OnceValues(out.readAuthorities)
 	cert, key := withoutBOMs(o.Data[corev1.TLSCertKey]), withoutBOMs(o.Data[corev1.TLSPrivateKeyKey])
 	switch {
@@ -100,6 +101,6 @@ type ClassObject struct {
 
 // IngressClass converts an API object. It is pure.
 func IngressClass(o *networkingv1.IngressClass) *ClassObject {
-	return &ClassObject{Name: o.Name, Served: o.Spec.Controller == IngressController, parameters: ParametersOf(o),
+	return &ClassObject{Name: o.Name, Served: o.Spec.Controller == ingress.Controller, parameters: ParametersOf(o),
 		controller: o.Spec.Controller, namespace: o.Annotations[annotationNamespace], instance: o.Labels[labelInstance]}
 }

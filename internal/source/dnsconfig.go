@@ -36,7 +36,7 @@ func DNSConfig(o *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
 	if o.Namespace != DNSConfigNamespace || o.Name != DNSConfigName && o.Name != DNSConfigCustomName {
 		return nil, false
 	}
-	return &DNSConfigMap{NameOf(o), Files(o)}, true
+	return &DNSConfigMap{model.NameOf(o), Files(o)}, true
 }
 
 // Files returns the files that a volume with a ConfigMap has. kubectl puts a file that is not UTF-8 into binaryData,

@@ -2,7 +2,6 @@ package source
 
 import (
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 
@@ -11,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/model"
+	"minato/internal/source/ingress"
+	"minato/internal/source/metallb"
 	"minato/internal/source/nginx"
 	"minato/internal/sys/guard"
 )
@@ -53,11 +54,11 @@ func lastOrNothing(known bool) string {
 
 // specialFallback returns a value of the same type as last, or nil if the last good version, or else nothing, is right.
 func specialFallback(o metav1.Object, last any, known bool) (fallback any, instead string) {
-	name, instead := NameOf(o), lastOrNothing(known)
+	name, instead := model.NameOf(o), lastOrNothing(known)
 	switch last := last.(type) {
 	case *ServiceObject:
 		api := o.(*corev1.Service)
-		newest, w := &model.Service{Name: name}, new(warnings)
+		newest, w := &model.Service{Name: name}, new(model.Warnings)
 		loadBalancers(newest, api.Status.LoadBalancer.Ingress, w)
 		if !known {
 			return &ServiceObject{*bareService(newest)}, instead
@@ -67,7 +68,7 @@ func specialFallback(o metav1.Object, last any, known bool) (fallback any, inste
 			return &ServiceObject{*withoutBalancers(&last.Service)}, balancersClosed
 		}
 	case *model.Ingress:
-		if api := o.(*networkingv1.Ingress); mayProtect(api) {
+		if api := o.(*networkingv1.Ingress); ingress.MayProtect(api) {
 			return closedUnread(api)
 		}
 	case *PasswordObject: // a user may have been removed
@@ -77,14 +78,14 @@ func specialFallback(o metav1.Object, last any, known bool) (fallback any, inste
 		g.Protecting = []string{"all of them (the ConfigMap is set aside)"}
 		g.Closed.All = g.Protecting
 		return &ControllerMap{Name: name, labels: o.GetLabels(), global: g}, classClosed
-	case *PoolConfig: // for an error, the last valid version stays
-		return &PoolConfig{name: name, uid: string(o.GetUID()), Err: errSetAside}, instead
-	case *PoolObject:
-		return &PoolObject{pool: model.Pool{Name: name.Name, Object: objectOf(o)}, err: errSetAside}, instead
-	case *AdvertisementObject:
-		return &AdvertisementObject{object: objectOf(o), err: errSetAside}, instead
-	case *BGPObject:
-		return &BGPObject{object: objectOf(o), err: errSetAside}, instead
+	case *metallb.PoolConfig: // for an error, the last valid version stays
+		return &metallb.PoolConfig{Name: name, UID: string(o.GetUID()), Err: errSetAside}, instead
+	case *metallb.PoolObject:
+		return metallb.InvalidPool(objectOf(o), errSetAside), instead
+	case *metallb.AdvertisementObject:
+		return metallb.InvalidAdvertisement(objectOf(o), errSetAside), instead
+	case *metallb.BGPObject:
+		return metallb.InvalidBGP(objectOf(o), errSetAside), instead
 	case *SecretObject:
 		if !known {
 			return NoSecret(name, errSetAside), instead
@@ -126,42 +127,21 @@ func withoutBalancers(s *model.Service) *model.Service {
 	return &out
 }
 
-// mayProtect reports whether an Ingress may ask to keep requests out. It judges by the names of the annotations,
-// because their values may be the cause of the panic.
-func mayProtect(o *networkingv1.Ingress) bool {
-	return asksFor(o, demandPaths) || asksFor(o, demandHosts)
-}
-
-func asksFor(o *networkingv1.Ingress, want demandKind) bool {
-	for key := range o.Annotations {
-		if kind, _ := demanded(key, "unreadable"); kind == want {
-			return true
-		}
-	}
-	return false
-}
-
-// matching are the annotations that decide which requests an Ingress gets.
-const matching = "ingress.class use-regex rewrite-target server-alias canary ssl-passthrough"
-
 // closedUnread closes the paths of an Ingress that could not be read, or else its hosts.
 func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead string) {
-	plain := *o
-	plain.Annotations = maps.Clone(o.Annotations)
-	maps.DeleteFunc(plain.Annotations, func(key, _ string) bool {
-		return !matchesAny(matching, key[strings.LastIndexByte(key, '/')+1:])
-	})
+	plain := ingress.OnlyMatching(o)
 	var i *model.Ingress
 	guard.Run(func() { // after a panic, i is nil
-		if CheckSize(&plain) == nil {
-			i = Ingress(&plain)
+		if CheckSize(plain) == nil {
+			i = ingress.Read(plain)
 		}
 	})
-	if i != nil && !asksFor(o, demandHosts) {
-		return closedPaths(i), pathsClosed
+	if i != nil && !ingress.MayProtectHosts(o) {
+		return ingress.ClosedPaths(i), pathsClosed
 	}
 	if i == nil {
-		i = &model.Ingress{Name: NameOf(o), UID: string(o.UID), Created: o.CreationTimestamp.Time, Class: ClassOf(o)}
+		i = &model.Ingress{Name: model.NameOf(o), UID: string(o.UID), Created: o.CreationTimestamp.Time,
+			Class: ingress.ClassOf(o)}
 		for _, r := range o.Spec.Rules[:min(maxHosts, len(o.Spec.Rules))] {
 			i.Rules = append(i.Rules, model.IngressRule{Host: strings.ToLower(r.Host)})
 		}
@@ -169,35 +149,7 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 			i.Default = &model.IngressBackend{}
 		}
 	}
-	return closedHosts(i), hostsClosed
-}
-
-// closedPaths returns an Ingress that gets the same requests as i, and refuses them all.
-func closedPaths(i *model.Ingress) *model.Ingress {
-	out := *i
-	out.Policy, out.HeaderMap, out.Findings = model.RoutePolicy{}, model.ObjectName{}, nil
-	out.Written = nil
-	out.Protection.Hosts = i.Protection.Hosts || i.Policy.TLS.ChecksClients()
-	out.Policy.Rewrite = i.Policy.Rewrite // it makes the paths regular expressions
-	out.Protection.Annotations = []string{"all of them (the Ingress is set aside)"}
-	if i.Canary != nil {
-		out.Canary = &model.Canary{} // it gets no share
-	}
-	return &out
-}
-
-// closedHosts returns an Ingress that refuses all requests for the hosts of i. It is for an Ingress whose paths are not
-// usable, so that any request may be one that it protects.
-func closedHosts(i *model.Ingress) *model.Ingress {
-	out := closedPaths(i)
-	out.Regex, out.Policy.Rewrite, out.Passthrough, out.Rules, out.Protection.Hosts = false, nil, false, nil, true
-	for _, r := range i.Rules {
-		if r.Paths = nil; !r.Alias {
-			r.Paths = []model.IngressPath{{Path: "/"}}
-		}
-		out.Rules = append(out.Rules, r)
-	}
-	return out
+	return ingress.ClosedHosts(i), hostsClosed
 }
 
 // fallback is a version of a part that may take the place of one whose plan panics.
@@ -211,7 +163,7 @@ func fallbacksForUnplanned(p model.Part, newest, good *model.Snapshot) []fallbac
 	service := func(s *model.Service, instead string) []fallback {
 		return []fallback{{func(e *model.Edit) { e.SetService(s) }, instead}}
 	}
-	ingress := func(i *model.Ingress, instead string) fallback {
+	closed := func(i *model.Ingress, instead string) fallback {
 		return fallback{func(e *model.Edit) { e.SetIngress(i) }, instead}
 	}
 	switch p.Kind {
@@ -227,9 +179,9 @@ func fallbacksForUnplanned(p model.Part, newest, good *model.Snapshot) []fallbac
 		if i == nil || !i.Restricts() && i.Policy.Answer == nil {
 			break
 		}
-		all := []fallback{ingress(closedPaths(i), pathsClosed), ingress(closedHosts(i), hostsClosed)}
+		all := []fallback{closed(ingress.ClosedPaths(i), pathsClosed), closed(ingress.ClosedHosts(i), hostsClosed)}
 		if last != nil {
-			all = append(all, ingress(closedPaths(last), pathsClosed))
+			all = append(all, closed(ingress.ClosedPaths(last), pathsClosed))
 		}
 		return all
 	case model.GatewayPart: // its last good version may rest on a grant that is gone

@@ -11,7 +11,7 @@ import (
 
 // loadBalancers reads status.loadBalancer.ingress, and returns the addresses that nodes answer for. An address with
 // ipMode Proxy has a machine of its own in front (KEP-1860), and nodes cannot answer for a host name.
-func loadBalancers(s *model.Service, given []corev1.LoadBalancerIngress, w *warnings) []netip.Addr {
+func loadBalancers(s *model.Service, given []corev1.LoadBalancerIngress, w *model.Warnings) []netip.Addr {
 	var vips []netip.Addr
 	for _, in := range given {
 		if in.Hostname != "" {
@@ -22,7 +22,7 @@ func loadBalancers(s *model.Service, given []corev1.LoadBalancerIngress, w *warn
 		}
 		a, ok := parseAddr(in.IP)
 		if !ok {
-			w.addf("load balancer address %q is not an address", in.IP)
+			w.Addf("load balancer address %q is not an address", in.IP)
 			continue
 		}
 		s.LoadBalancerAddrs = append(s.LoadBalancerAddrs, a)
@@ -34,12 +34,12 @@ func loadBalancers(s *model.Service, given []corev1.LoadBalancerIngress, w *warn
 	return vips
 }
 
-func externalIPs(s *model.Service, given []string, w *warnings) []netip.Addr {
+func externalIPs(s *model.Service, given []string, w *model.Warnings) []netip.Addr {
 	var out []netip.Addr
 	for _, ip := range given {
 		a, ok := parseAddr(ip)
 		if !ok {
-			w.addf("externalIP %q is not an address", ip)
+			w.Addf("externalIP %q is not an address", ip)
 			continue
 		}
 		if usable(s, "externalIP", a, w) {
@@ -51,13 +51,13 @@ func externalIPs(s *model.Service, given []string, w *warnings) []netip.Addr {
 
 // usable reports whether a Service can have an external address. It refuses addresses with a meaning on one machine
 // only, and those of an IP family that the Service does not have: IPv4 backends never serve an IPv6 frontend.
-func usable(s *model.Service, what string, a netip.Addr, w *warnings) bool {
+func usable(s *model.Service, what string, a netip.Addr, w *model.Warnings) bool {
 	if why := unusable(a); why != "" {
-		w.addf("%s %s cannot be used, because it is %s", what, a, why)
+		w.Addf("%s %s cannot be used, because it is %s", what, a, why)
 		return false
 	}
 	if len(s.ClusterIPs) > 0 && !hasFamily(s, a.Is6()) {
-		w.addf("%s %s cannot be used, because the Service has no clusterIP of that family", what, a)
+		w.Addf("%s %s cannot be used, because the Service has no clusterIP of that family", what, a)
 		return false
 	}
 	return true

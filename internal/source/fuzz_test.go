@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/ingress"
 )
 
 // Anybody who may create objects can have them say anything that the API lets pass, and an older API let more pass.
@@ -154,7 +155,7 @@ func FuzzIngress(f *testing.F) {
 		if json.Unmarshal(b, &o) == nil {
 			metav1.SetMetaDataAnnotation(&o.ObjectMeta, "kubernetes.io/ingress.class", "minato")
 			b := cluster(t)
-			readIngress(b, &o, works(source.Ingress))
+			readIngress(b, &o, works(ingress.Read))
 			planAll(t, b.Current())
 		}
 	})

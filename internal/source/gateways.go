@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/gateway"
+	"minato/internal/source/ingress"
 	"minato/internal/source/nginx"
 )
 
@@ -21,10 +22,7 @@ type GatewayObjects map[string]*Objects[*gateway.Object]
 
 // ReadGateway converts an object of any of gateway.AllKinds.
 func ReadGateway(u *unstructured.Unstructured) (*gateway.Object, error) {
-	return gateway.Read(u, func(key, value string) bool {
-		kind, _ := demanded(key, value)
-		return kind == demandPaths || kind == demandHosts
-	})
+	return gateway.Read(u, ingress.Protects)
 }
 
 // readGatewayInput ignores an object that does not fit the types. It comes from a definition that is not upstream's.
@@ -91,7 +89,7 @@ func NoCAs(name model.ObjectName, refused error) *CAObject {
 
 // CAs converts a ConfigMap that has certificates in its key ca.crt.
 func CAs(o *corev1.ConfigMap) *CAObject {
-	out := &CAObject{Name: NameOf(o), data: o.Data, missing: binaryKeys(o)}
+	out := &CAObject{Name: model.NameOf(o), data: o.Data, missing: binaryKeys(o)}
 	text := withoutBOMs(append([]byte(o.Data["ca.crt"]), o.BinaryData["ca.crt"]...))
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil {

@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
@@ -270,7 +271,7 @@ func FuzzMetalLBResourcesAndServices(f *testing.F) {
 		survive(t, c, func() []fields {
 			all := balancers(c)
 			add := func(kind string, spec fields) {
-				all = append(all, apiFields(source.MetalLBVersion, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
+				all = append(all, apiFields(metallb.Version, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
 					fields{"spec": spec}))
 			}
 			for range 1 + c.below(3) {

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"minato/internal/model"
+	"minato/internal/source/ingress"
 	"minato/internal/source/nginx"
 )
 
@@ -32,7 +33,7 @@ func NoHeaders(name model.ObjectName, refused error) *HeadersObject {
 
 // Headers converts a ConfigMap whose keys are names of headers.
 func Headers(o *corev1.ConfigMap) *HeadersObject {
-	out := &HeadersObject{Name: NameOf(o), data: o.Data, binary: binaryKeys(o)}
+	out := &HeadersObject{Name: model.NameOf(o), data: o.Data, binary: binaryKeys(o)}
 	var unusable []string
 	for _, name := range slices.Sorted(maps.Keys(o.Data)) {
 		if h, ok := nginx.ResponseHeader(name, o.Data[name]); ok {
@@ -73,7 +74,7 @@ func (w *world) joinHeaders(i *model.Ingress) {
 	headers, problem := found.headers, found.problem
 	if i.HeaderMap.Namespace != i.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
-			return !matchesAny(standardHeaders, strings.ToLower(h.Name))
+			return !ingress.MatchesAny(standardHeaders, strings.ToLower(h.Name))
 		})
 		if len(headers) < len(found.data) {
 			problem = "only standard ones are used of a ConfigMap in another namespace"

@@ -3,7 +3,6 @@ package source
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -112,22 +111,6 @@ func leftOut(i *model.Ingress) string {
 		return text + "--disable-catch-all; remove spec.defaultBackend"
 	}
 	return ""
-}
-
-// withUsualPrefix returns the annotations as a controller with another prefix reads them. It ignores the usual one.
-func withUsualPrefix(all map[string]string, class *nginx.Global) map[string]string {
-	if class == nil || class.Flags.AnnotationsPrefix == "" || class.Flags.AnnotationsPrefix == nginx.Prefix {
-		return all
-	}
-	out := maps.Clone(all)
-	maps.DeleteFunc(out, func(key, _ string) bool { return strings.HasPrefix(key, nginx.Prefix) })
-	for key, value := range all {
-		if name, ok := strings.CutPrefix(key, class.Flags.AnnotationsPrefix); ok {
-			delete(out, key)
-			out[nginx.Prefix+name] = value
-		}
-	}
-	return out
 }
 
 // unusableDefault says that the Secret with a default certificate has none.

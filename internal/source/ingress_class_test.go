@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/ingress"
 	annotations "minato/internal/source/nginx"
 )
 
@@ -43,7 +44,7 @@ func (a adoption) build(t *testing.T) *source.Builder {
 		}
 		b.IngressClasses.Replace(nil)
 		b.Secrets.Replace(nil)
-		b.Ingresses.Replace([]*model.Ingress{source.Ingress(i)})
+		b.Ingresses.Replace([]*model.Ingress{ingress.Read(i)})
 	})
 	var all []*corev1.ConfigMap
 	if a.data != nil {

@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/gateway"
+	"minato/internal/source/ingress"
 	"minato/internal/source/nginx"
 )
 
@@ -74,7 +75,7 @@ type ControllerMap struct {
 
 // ControllerConfig converts an API object. It is pure.
 func ControllerConfig(o *corev1.ConfigMap) *ControllerMap {
-	return &ControllerMap{Name: NameOf(o), labels: o.Labels, global: nginx.ReadConfigMap(NameOf(o), o.Data)}
+	return &ControllerMap{Name: model.NameOf(o), labels: o.Labels, global: nginx.ReadConfigMap(model.NameOf(o), o.Data)}
 }
 
 // controllers has what is known about the controllers whose classes are taken over.
@@ -143,7 +144,7 @@ func (w *world) joinController(i *model.Ingress) {
 	if other := w.IngressClasses.known[model.ObjectName{Name: i.OtherClass}]; other != nil && !other.Served {
 		c = w.controllerOfBoth(i.Class, i.OtherClass)
 	}
-	readAgain(i, c.settings)
+	ingress.ReadAgain(i, c.settings)
 	i.TargetPorts = !w.Policy.AdoptAll || c.settings != nil && !c.settings.Foreign
 	i.OtherController = !i.TargetPorts || isOtherController(w.programOf(i.Class))
 	if c.warning != "" {
@@ -180,7 +181,7 @@ func (w *world) joinController(i *model.Ingress) {
 // field, whose controller may be one for internal clients.
 func (w *world) controllerOfBoth(annotation, field string) controller {
 	conflict := fmt.Sprintf("annotation %s names class %q, but ingress-nginx follows spec.ingressClassName %q",
-		annotationClass, annotation, field)
+		ingress.ClassAnnotation, annotation, field)
 	if !w.Policy.AdoptAll && !w.Policy.TakesOver(field) {
 		return controller{unknown: conflict + ", which is not taken over; remove one of the two"}
 	}
@@ -304,7 +305,7 @@ func chooseConfigMap(class string, c *ClassObject, all map[model.ObjectName]*Con
 	switch {
 	case len(doubtful) > 0:
 		return controller{unknown: fmt.Sprintf("minato cannot tell whether the protection in ConfigMap %s is for class "+
-			"%q; %s", shortened(doubtful), class, nameTheConfigMap)}
+			"%q; %s", ingress.Shortened(doubtful), class, nameTheConfigMap)}
 	case len(trusted) > 0:
 		return controller{global: trusted[0]}
 	}

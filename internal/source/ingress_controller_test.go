@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/ingress"
 )
 
 const standardMap = "ingress-nginx/ingress-nginx-controller"
@@ -62,7 +63,7 @@ func (c takeover) start() *source.Builder {
 			b.IngressClasses.Set(source.IngressClass(c.object))
 		}
 		b.Secrets.Replace(nil)
-		b.Ingresses.Replace([]*model.Ingress{source.Ingress(i)})
+		b.Ingresses.Replace([]*model.Ingress{ingress.Read(i)})
 	})
 	return b
 }
@@ -172,7 +173,7 @@ func TestWhichConfigMapCounts(t *testing.T) {
 		"two that fit": {takeover{class: "x", maps: maps{standard, controllerMap("ingress-nginx/b", "", other)}},
 			"closed /b"},
 		"other controller": {takeover{class: "t", object: helmClass("t", "traefik.io/c", "", ""), maps: maps{standard}}, ""},
-		"minato's class": {takeover{object: helmClass("nginx", source.IngressController, "", ""),
+		"minato's class": {takeover{object: helmClass("nginx", ingress.Controller, "", ""),
 			maps: maps{standard}}, ""},
 		"named":          {takeover{flag: "nginx=a/b", maps: maps{controllerMap("a/b", "", office), tenants}}, protects},
 		"named, missing": {takeover{flag: "a/b", maps: maps{standard}}, "closed there is no ConfigMap a/b"},
@@ -219,7 +220,7 @@ func TestTheFieldChoosesTheControllerIfTheAnnotationNamesAnotherClass(t *testing
 	for _, c := range []struct{ takenOver, controller, want string }{
 		{"nginx", "k8s.io/inner", `ingress-nginx follows spec.ingressClassName "inner"`},
 		{"nginx,inner", "k8s.io/inner", "allow=192.0.2.0/24"},
-		{"nginx", source.IngressController, "deny=198.51.100.0/24"},
+		{"nginx", ingress.Controller, "deny=198.51.100.0/24"},
 	} {
 		field := "inner"
 		i := &networkingv1.Ingress{Spec: networkingv1.IngressSpec{IngressClassName: &field}, ObjectMeta: metav1.ObjectMeta{
@@ -231,7 +232,7 @@ func TestTheFieldChoosesTheControllerIfTheAnnotationNamesAnotherClass(t *testing
 			b.Policy.TakeOverClass = c.takenOver
 			b.IngressClasses.Replace(nil)
 			b.Secrets.Replace(nil)
-			b.Ingresses.Replace([]*model.Ingress{source.Ingress(i)})
+			b.Ingresses.Replace([]*model.Ingress{ingress.Read(i)})
 		})
 		listMaps(b, maps...)
 		b.Update(func(b *source.Batch) {

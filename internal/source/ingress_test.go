@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/ingress"
 )
 
 // newTLSSecret holds a new certificate for a host.
@@ -65,7 +66,7 @@ func secret(t *testing.T, o *corev1.Secret) *source.SecretObject {
 
 func newIngress(name, secret string) *model.Ingress {
 	class := "minato"
-	return source.Ingress(&networkingv1.Ingress{
+	return ingress.Read(&networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
 		Spec:       networkingv1.IngressSpec{IngressClassName: &class, TLS: []networkingv1.IngressTLS{{SecretName: secret}}},
 	})
@@ -151,7 +152,7 @@ func TestByteOrderMarksCostNoCertificateOfAChain(t *testing.T) {
 // However many entries of an Ingress need the default certificate, the Ingress says only once that it is missing.
 func TestTheDefaultCertificateIsFollowed(t *testing.T) {
 	first, _ := newTLSSecret(t, "wildcard", "*.example.com")
-	name := source.NameOf(first)
+	name := model.NameOf(first)
 	i := newIngress("site", "")
 	i.TLS = append(i.TLS, i.TLS[0], i.TLS[0])
 	b := complete()

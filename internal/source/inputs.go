@@ -10,6 +10,8 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/gateway"
+	"minato/internal/source/ingress"
+	"minato/internal/source/metallb"
 )
 
 // Jobs select the Inputs, beside the Services and EndpointSlices that every job needs.
@@ -90,31 +92,33 @@ func dnsInputs() []Input {
 // the namespace of the pools count as MetalLB: whoever may write there controls all addresses anyway.
 func balancingInputs(namespace string) []Input {
 	rivals := RivalLabels
-	if namespace == PoolConfigNamespace { // it has hardly any other pods, so one list does for both labels
+	if namespace == metallb.PoolConfigNamespace { // it has hardly any other pods, so one list does for both labels
 		rivals = [2]string{}
 	}
 	passwords := make(chan struct{})
 	needPasswords := sync.OnceFunc(func() { close(passwords) })
-	readBGP := func(u *unstructured.Unstructured) (*BGPObject, error) {
-		o := ReadBGP(u)
-		if o.namesSecret() && u.GetNamespace() == namespace {
+	readBGP := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
+		o := metallb.ReadBGP(u)
+		if o.NamesSecret() && u.GetNamespace() == namespace {
 			needPasswords()
 		}
-		return o, o.misfit
+		return o, o.Misfit
 	}
 	all := []Input{
-		{Kind: ConfigMapKind, Query: Query{Namespace: namespace, Name: PoolConfigName},
-			Converter: some(PoolsIn(namespace), func(b *Batch) *Objects[*PoolConfig] { return &b.Pools })},
+		{Kind: ConfigMapKind, Query: Query{Namespace: namespace, Name: metallb.PoolConfigName},
+			Converter: some(metallb.PoolsIn(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] { return &b.Pools })},
 		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[0]},
 			Converter: some(RivalPod, func(b *Batch) *Objects[Rival] { return &b.Rivals })},
 		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[1]}, Omitted: rivals[1] == "",
 			Converter: some(RivalPod, func(b *Batch) *Objects[Rival] { return &b.ChartRivals })},
 		{Kind: metalLB("IPAddressPool", "ipaddresspools"),
-			Converter: untyped(readAddressPool, func(b *Batch) *Objects[*PoolObject] { return &b.AddressPools })},
+			Converter: untyped(metallb.ReadAddressPool,
+				func(b *Batch) *Objects[*metallb.PoolObject] { return &b.AddressPools })},
 		{Kind: metalLB("L2Advertisement", "l2advertisements"),
-			Converter: untyped(readAdvertisement, func(b *Batch) *Objects[*AdvertisementObject] { return &b.Advertisements })},
+			Converter: untyped(metallb.ReadAdvertisement,
+				func(b *Batch) *Objects[*metallb.AdvertisementObject] { return &b.Advertisements })},
 		{Kind: SecretKind, Query: secretsOfType(namespace, corev1.SecretTypeBasicAuth), OnRefusal: Report, Needed: passwords,
-			Converter: some(BGPSecretOf, func(b *Batch) *Objects[BGPSecret] { return &b.BGPSecrets })},
+			Converter: some(metallb.BGPSecretOf, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets })},
 	}
 	for _, k := range BGPKinds() {
 		all = append(all, Input{Kind: k.Kind, OnRefusal: Report, Converter: untyped(readBGP, k.Objects)})
@@ -125,22 +129,22 @@ func balancingInputs(namespace string) []Input {
 // BGPKind is one of MetalLB's custom resources for BGP.
 type BGPKind struct {
 	Kind
-	Objects func(*Batch) *Objects[*BGPObject]
+	Objects func(*Batch) *Objects[*metallb.BGPObject]
 }
 
-// BGPKinds returns the kinds that ReadBGP converts. The first one is BGPAdvertisement.
+// BGPKinds returns the kinds that metallb.ReadBGP converts. The first one is BGPAdvertisement.
 func BGPKinds() []BGPKind {
-	type list = *Objects[*BGPObject]
+	type list = *Objects[*metallb.BGPObject]
 	return []BGPKind{
 		{metalLB("BGPAdvertisement", "bgpadvertisements"), func(b *Batch) list { return &b.BGPAdvertisements }},
-		{metalLB("BGPPeer", "bgppeers", "v1beta2"), func(b *Batch) list { return &b.BGPPeers }},
+		{metalLB("BGPPeer", "bgppeers"), func(b *Batch) list { return &b.BGPPeers }},
 		{metalLB("BFDProfile", "bfdprofiles"), func(b *Batch) list { return &b.BFDProfiles }},
 		{metalLB("Community", "communities"), func(b *Batch) list { return &b.Communities }},
 	}
 }
 
-func metalLB(name, resource string, newer ...string) Kind {
-	return Kind{Group: MetalLBGroup, Name: name, Resource: resource, Versions: append(newer, "v1beta1")}
+func metalLB(name, resource string) Kind {
+	return Kind{Group: metallb.Group, Name: name, Resource: resource, Versions: metallb.Versions(name)}
 }
 
 func secretsOfType(namespace string, t corev1.SecretType) Query {
@@ -150,7 +154,7 @@ func secretsOfType(namespace string, t corev1.SecretType) Query {
 // ingressInputs has no Secrets but those of type kubernetes.io/tls, and those that an Ingress or the settings name.
 func ingressInputs(p Policy) []Input {
 	all := []Input{
-		{Kind: IngressKind, Converter: every(Ingress, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses })},
+		{Kind: IngressKind, Converter: every(ingress.Read, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses })},
 		{Kind: IngressClassKind,
 			Converter: every(IngressClass, func(b *Batch) *Objects[*ClassObject] { return &b.IngressClasses })},
 		{Kind: SecretKind, Query: secretsOfType("", corev1.SecretTypeTLS),
@@ -186,11 +190,11 @@ func gatewayInputs() []Input {
 }
 
 // namedBy makes Input.Names of a function for an Ingress, and of an optional one for the settings of a class.
-func namedBy(ingress func(*model.Ingress) []model.ObjectName,
+func namedBy(ofIngress func(*model.Ingress) []model.ObjectName,
 	class func(*model.Controller) []model.ObjectName) func(_, _ *model.Snapshot) (_, _ []model.ObjectName) {
 	return func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 		for _, c := range model.Diff(last, next).Ingresses {
-			added, removed = append(added, ingress(c.New)...), append(removed, ingress(c.Old)...)
+			added, removed = append(added, ofIngress(c.New)...), append(removed, ofIngress(c.Old)...)
 		}
 		before := slices.Concat(last.Controllers, last.ClassParameters)
 		now := slices.Concat(next.Controllers, next.ClassParameters)

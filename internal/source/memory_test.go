@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
@@ -43,7 +44,7 @@ func TestLargeObjectsTakeLittleMemory(t *testing.T) {
 		"pools": {pools("address-pools: [" +
 			repeated(5001, "{name: a#, protocol: layer2, addresses: [198.18.@]}", ",") + "]"),
 			"more than 5000 ranges"},
-		"ranges": {apiFields(source.MetalLBVersion, "IPAddressPool", "metallb-system", "a", nil,
+		"ranges": {apiFields(metallb.Version, "IPAddressPool", "metallb-system", "a", nil,
 			fields{"spec": fields{"addresses": numbered(5001, "198.18.@")}}), "more than 5000 ranges"},
 	} {
 		var before, after runtime.MemStats

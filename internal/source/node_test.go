@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 func TestOnlyLabelsThatSelectNodesAreInSnapshots(t *testing.T) {
@@ -18,9 +19,9 @@ func TestOnlyLabelsThatSelectNodesAreInSnapshots(t *testing.T) {
 		})
 	}
 	advertise := func(selector ...metav1.LabelSelector) {
-		var o source.L2Advertisement
-		o.Namespace, o.Name, o.Spec.NodeSelectors = source.PoolConfigNamespace, "lan", selector
-		a := source.Advertisement(&o)
+		var o metallb.L2Advertisement
+		o.Namespace, o.Name, o.Spec.NodeSelectors = metallb.PoolConfigNamespace, "lan", selector
+		a := metallb.Advertisement(&o)
 		b.Update(func(batch *source.Batch) { batch.Advertisements.Set(a) })
 	}
 	expect := func(when string, want map[string]string) {

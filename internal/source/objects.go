@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"minato/internal/model"
+	"minato/internal/source/metallb"
 	"minato/internal/source/nginx"
 )
 
@@ -19,22 +20,22 @@ type Batch struct {
 	Namespaces     Objects[Namespace]
 	Ingresses      Objects[*model.Ingress]
 	IngressClasses Objects[*ClassObject]
-	Secrets        Objects[*SecretObject]   // of type kubernetes.io/tls
-	NamedSecrets   Objects[*SecretObject]   // of any type, because an Ingress or the administrator names them
-	Passwords      Objects[*PasswordObject] // Secrets that Ingresses name
-	Headers        Objects[*HeadersObject]  // ConfigMaps that Ingresses and their classes name
-	Pools          Objects[*PoolConfig]     // has at most one
-	AddressPools   Objects[*PoolObject]
-	Advertisements Objects[*AdvertisementObject]
+	Secrets        Objects[*SecretObject]       // of type kubernetes.io/tls
+	NamedSecrets   Objects[*SecretObject]       // of any type, because an Ingress or the administrator names them
+	Passwords      Objects[*PasswordObject]     // Secrets that Ingresses name
+	Headers        Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes name
+	Pools          Objects[*metallb.PoolConfig] // has at most one
+	AddressPools   Objects[*metallb.PoolObject]
+	Advertisements Objects[*metallb.AdvertisementObject]
 	Rivals         Objects[Rival] // pods of MetalLB in the namespace of the pools
 	ChartRivals    Objects[Rival] // those of its Helm chart, if they are listed separately
 	// The ConfigMaps coredns and coredns-custom are requested one by one, so each has a list of its own. Others in the
 	// lists do not matter.
 	DNSConfigs, DNSCustom Objects[*DNSConfigMap]
 
-	BGPPeers, BGPAdvertisements, BFDProfiles, Communities Objects[*BGPObject]
+	BGPPeers, BGPAdvertisements, BFDProfiles, Communities Objects[*metallb.BGPObject]
 
-	BGPSecrets Objects[BGPSecret] // in the namespace of the pools
+	BGPSecrets Objects[metallb.BGPSecret] // in the namespace of the pools
 	// AssumeBGPSecrets makes a peer count without its Secret, for readers that open no sessions and read no Secrets.
 	AssumeBGPSecrets bool
 
@@ -71,9 +72,9 @@ func newBatch() Batch {
 		NamedSecrets:   comparedObjects(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
 		Passwords:      comparedObjects(func(p *PasswordObject) model.ObjectName { return p.Name }, (*PasswordObject).equal),
 		Headers:        objects(func(h *HeadersObject) model.ObjectName { return h.Name }),
-		Pools:          objects(func(c *PoolConfig) model.ObjectName { return c.name }),
-		AddressPools:   objects(func(o *PoolObject) model.ObjectName { return o.pool.Object.Name }),
-		Advertisements: objects(func(o *AdvertisementObject) model.ObjectName { return o.object.Name }),
+		Pools:          objects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
+		AddressPools:   objects((*metallb.PoolObject).Name),
+		Advertisements: objects((*metallb.AdvertisementObject).Name),
 		Rivals:         objects(func(r Rival) model.ObjectName { return r.Pod }),
 		ChartRivals:    objects(func(r Rival) model.ObjectName { return r.Pod }),
 		DNSConfigs:     objects((*DNSConfigMap).objectName),
@@ -81,11 +82,11 @@ func newBatch() Batch {
 		GatewayAPI:     newGatewayObjects(),
 		CAs:            objects(func(o *CAObject) model.ObjectName { return o.Name }),
 
-		BGPPeers:          objects((*BGPObject).name),
-		BGPAdvertisements: objects((*BGPObject).name),
-		BFDProfiles:       objects((*BGPObject).name),
-		Communities:       objects((*BGPObject).name),
-		BGPSecrets:        objects(func(s BGPSecret) model.ObjectName { return s.name }),
+		BGPPeers:          objects((*metallb.BGPObject).Name),
+		BGPAdvertisements: objects((*metallb.BGPObject).Name),
+		BFDProfiles:       objects((*metallb.BGPObject).Name),
+		Communities:       objects((*metallb.BGPObject).Name),
+		BGPSecrets:        objects(func(s metallb.BGPSecret) model.ObjectName { return s.Name }),
 	}
 }
 

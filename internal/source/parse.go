@@ -5,16 +5,10 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	netutils "k8s.io/utils/net"
 
 	"minato/internal/model"
 )
-
-// NameOf returns the name of an API object.
-func NameOf(o metav1.Object) model.ObjectName {
-	return model.ObjectName{Namespace: o.GetNamespace(), Name: o.GetName()}
-}
 
 // parseAddr reads an address in the forms that old API servers accepted: with leading zeros, and with spaces around it.
 func parseAddr(s string) (netip.Addr, bool) {
@@ -47,8 +41,6 @@ func Protocol(p corev1.Protocol) (model.Protocol, bool) {
 	return 0, false
 }
 
-func parsePort(n int32) (uint16, bool) { return uint16(n), n >= 1 && n <= 65535 }
-
 // unusable says why an address cannot be an external frontend, in the words of the API's validation; empty when it can.
 func unusable(a netip.Addr) string {
 	switch {
@@ -60,26 +52,4 @@ func unusable(a netip.Addr) string {
 		return "link-local"
 	}
 	return ""
-}
-
-// warnings collects messages about unusable parts of an object. After the first few it only counts them.
-type warnings struct {
-	list model.Findings
-	more int
-}
-
-const maxWarnings = 10
-
-func (w *warnings) addf(format string, v ...any) { w.add(model.ValueInvalid.Findingf(format, v...)) }
-
-func (w *warnings) add(all ...model.Finding) {
-	n := min(len(all), maxWarnings-len(w.list))
-	w.list, w.more = append(w.list, all[:n]...), w.more+len(all)-n
-}
-
-func (w *warnings) all() model.Findings {
-	if w.more > 0 {
-		return append(w.list, model.ValueInvalid.Findingf("and %d more", w.more))
-	}
-	return w.list
 }

@@ -39,7 +39,7 @@ func NoPasswords(name model.ObjectName, refused error) *PasswordObject {
 
 // Passwords converts a Secret. It is pure, and keeps no password that can be read.
 func Passwords(o *corev1.Secret) *PasswordObject {
-	out := &PasswordObject{Name: NameOf(o)}
+	out := &PasswordObject{Name: model.NameOf(o)}
 	var lines bytes.Buffer
 	digest := sha256.New()
 	for _, user := range slices.Sorted(maps.Keys(o.Data)) {

@@ -10,17 +10,18 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // pools reads the text of MetalLB's ConfigMap.
-func pools(t *testing.T, text string) *source.PoolConfig {
+func pools(t *testing.T, text string) *metallb.PoolConfig {
 	t.Helper()
 	return poolsOf(t, map[string]string{"config": text})
 }
 
-func poolsOf(t *testing.T, data map[string]string) *source.PoolConfig {
+func poolsOf(t *testing.T, data map[string]string) *metallb.PoolConfig {
 	t.Helper()
-	c, ok := source.PoolsIn(source.PoolConfigNamespace)(&corev1.ConfigMap{
+	c, ok := metallb.PoolsIn(metallb.PoolConfigNamespace)(&corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
 		Data:       data})
 	if !ok {
@@ -213,16 +214,16 @@ func TestTheLastGoodConfigurationStaysInForce(t *testing.T) {
 	const problem = "line 1: address-pools must be a list"
 	for _, tt := range []struct {
 		name  string
-		steps []*source.PoolConfig // nil: the ConfigMap is deleted
+		steps []*metallb.PoolConfig // nil: the ConfigMap is deleted
 		want  string
 	}{
 		{"no configuration", nil, "default "},
-		{"a good one", []*source.PoolConfig{good}, "lan "},
-		{"a bad one after a good one", []*source.PoolConfig{good, bad}, "lan " + problem},
-		{"a good one after a bad one", []*source.PoolConfig{bad, good}, "lan "},
-		{"a bad one from the start is not the default", []*source.PoolConfig{bad}, " " + problem},
-		{"deleted", []*source.PoolConfig{good, nil}, "default "},
-		{"a bad one after a deletion", []*source.PoolConfig{good, nil, bad}, " " + problem},
+		{"a good one", []*metallb.PoolConfig{good}, "lan "},
+		{"a bad one after a good one", []*metallb.PoolConfig{good, bad}, "lan " + problem},
+		{"a good one after a bad one", []*metallb.PoolConfig{bad, good}, "lan "},
+		{"a bad one from the start is not the default", []*metallb.PoolConfig{bad}, " " + problem},
+		{"deleted", []*metallb.PoolConfig{good, nil}, "default "},
+		{"a bad one after a deletion", []*metallb.PoolConfig{good, nil, bad}, " " + problem},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			b := complete()
@@ -304,13 +305,13 @@ func TestAnotherLoadBalancerIsSeenWhileAContainerOfItRuns(t *testing.T) {
 func TestOtherConfigMapsAreNothing(t *testing.T) {
 	for _, o := range []metav1.ObjectMeta{{Namespace: "metallb-system", Name: "kube-root-ca.crt"},
 		{Namespace: "default", Name: "config"}} {
-		if _, ok := source.PoolsIn(source.PoolConfigNamespace)(&corev1.ConfigMap{ObjectMeta: o}); ok {
+		if _, ok := metallb.PoolsIn(metallb.PoolConfigNamespace)(&corev1.ConfigMap{ObjectMeta: o}); ok {
 			t.Errorf("%s/%s is taken for the configuration", o.Namespace, o.Name)
 		}
 	}
 	b := complete()
 	b.Update(func(batch *source.Batch) {
-		batch.Pools.Replace([]*source.PoolConfig{pools(t, example)})
+		batch.Pools.Replace([]*metallb.PoolConfig{pools(t, example)})
 		batch.Rivals.Replace(nil)
 		noCustomPools(batch)
 	})

@@ -34,7 +34,7 @@ type failure struct {
 // Read converts an API object with one of the pure functions of this package. If that panics, or the object is too
 // large, Take sets it aside.
 func Read[O metav1.Object, T any](o O, convert func(O) (T, bool)) Reading[T] {
-	r := Gone[T](NameOf(o))
+	r := Gone[T](model.NameOf(o))
 	var err error
 	if p := guard.Run(func() {
 		if err = CheckSize(o); err == nil {
@@ -63,7 +63,7 @@ func Gone[T any](name model.ObjectName) Reading[T] { return Reading[T]{name: nam
 // objectOf identifies an object for Events.
 func objectOf(o metav1.Object) model.ConfigObject {
 	kind := kindName(o)
-	object := configObject(kind, o)
+	object := model.ConfigObject{APIVersion: apiVersion(kind), Kind: kind, Name: model.NameOf(o), UID: string(o.GetUID())}
 	if u, ok := o.(interface{ GetAPIVersion() string }); ok && gateway.Reads(u.GetAPIVersion(), kind) {
 		object.APIVersion = u.GetAPIVersion()
 	}

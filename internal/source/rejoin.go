@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"minato/internal/model"
+	"minato/internal/source/ingress"
 	"minato/internal/sys/guard"
 )
 
@@ -31,7 +32,7 @@ func (w *world) next(last *model.Snapshot) (next *model.Snapshot) {
 // reset forgets everything that was joined. It keeps the objects, and the last valid versions of the pools.
 func (w *world) reset() {
 	fresh := newWorld()
-	fresh.Batch, fresh.validPools, fresh.custom = w.Batch, w.validPools, w.custom
+	fresh.Batch, fresh.metalLB = w.Batch, w.metalLB
 	*w = fresh
 	w.reserved = false
 	for _, field := range reflect.ValueOf(&w.Batch).Elem().Fields() { // so that no new kind can be forgotten
@@ -53,7 +54,7 @@ func (w *world) joinOrClose(i *model.Ingress) (joined *model.Ingress) {
 	w.unjoined[i.Name] = model.SetAside{Failure: bug("look up what it refers to", failure).Error(),
 		Object:  model.ConfigObject{APIVersion: apiVersion("Ingress"), Kind: "Ingress", Name: i.Name, UID: i.UID},
 		Instead: pathsClosed}
-	closed := closedPaths(i)
+	closed := ingress.ClosedPaths(i)
 	closed.TLS = nil
 	return w.joinIngress(closed)
 }

@@ -33,7 +33,7 @@ const LastAddressAnnotation = "minato.io/prefer-last-address"
 const LastResortAnnotation = "minato.io/excluded-nodes-as-last-resort"
 
 // addressRequest reads which load balancer address a Service asks for.
-func addressRequest(o *corev1.Service, w *warnings) model.AddressRequest {
+func addressRequest(o *corev1.Service, w *model.Warnings) model.AddressRequest {
 	if o.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return model.AddressRequest{}
 	}
@@ -45,7 +45,7 @@ func addressRequest(o *corev1.Service, w *warnings) model.AddressRequest {
 	}
 	r.Addrs, r.Problem = askedAddrs(o.Spec.LoadBalancerIP, annotation(o, "loadBalancerIPs"))
 	if r.Problem != "" {
-		w.addf("%s", r.Problem)
+		w.Addf("%s", r.Problem)
 	}
 	return r
 }
@@ -64,16 +64,16 @@ var foreignAnnotations = [][2]string{
 
 // unreadAnnotations warns of the annotations that look like settings, but that MetalLB and kube-proxy ignore too.
 func unreadAnnotations(o *corev1.Service) model.Findings {
-	var w warnings
+	var w model.Warnings
 	for _, a := range foreignAnnotations {
 		if value := strings.TrimSpace(o.Annotations[a[0]]); value != "" && value != annotation(o, a[1]) {
-			w.add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s", a[0],
+			w.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s", a[0],
 				annotationPrefixes[0], a[1]))
 		}
 	}
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
 	if o.Annotations[ranges] != "" && len(o.Spec.LoadBalancerSourceRanges) == 0 {
-		w.add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
+		w.Add(model.SettingIgnored.Sharedf("minato keeps no client out because of annotation %s; use "+
 			"spec.loadBalancerSourceRanges", ranges))
 	}
 	var unknown []string
@@ -85,10 +85,10 @@ func unreadAnnotations(o *corev1.Service) model.Findings {
 		}
 	}
 	if len(unknown) > 0 {
-		w.add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
+		w.Add(model.SettingIgnored.Sharedf("annotation %s has no effect; MetalLB's annotations are %s", slices.Min(unknown),
 			strings.Join(knownAnnotations[:3], ", ")))
 	}
-	return w.all()
+	return w.All()
 }
 
 // askedAddrs reads the addresses in the field loadBalancerIP and in the annotation loadBalancerIPs.

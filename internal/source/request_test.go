@@ -91,7 +91,7 @@ func TestAnnotationsThatLookLikeSettingsButHaveNoEffectAreNamed(t *testing.T) {
 		warnings := func(class string) []string {
 			b := complete()
 			b.Update(func(b *source.Batch) { b.LoadBalancing.Class = class; b.Services.Set(source.Service(o)) })
-			return b.Current().Service(source.NameOf(o)).Findings.Texts()
+			return b.Current().Service(model.NameOf(o)).Findings.Texts()
 		}
 		if got := warnings(""); strings.Contains(strings.Join(got, "\n"), key) != named {
 			t.Errorf("%s: %q", key, got)

@@ -29,12 +29,12 @@ type ServiceObject struct{ model.Service }
 // Service converts an API object. It is pure and never fails: it skips what cannot be used, and adds a Warning. The
 // rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/serviceport.go, proxy/util).
 func Service(o *corev1.Service) *ServiceObject {
-	var w warnings
+	var w model.Warnings
 	spec := &o.Spec
 	out := &ServiceObject{}
 	s := &out.Service
 	s.Created = o.CreationTimestamp.UTC() // UTC, so that equal times compare equal however they were read
-	s.Name = NameOf(o)
+	s.Name = model.NameOf(o)
 	if owner := metav1.GetControllerOfNoCopy(o); owner != nil && owner.Kind == model.KindGateway {
 		s.GatewayUID, s.GatewayAnnotations = string(owner.UID), o.Annotations
 	}
@@ -63,7 +63,7 @@ func Service(o *corev1.Service) *ServiceObject {
 		s.Frontends = frontends(s, balancers, externalIPs(s, spec.ExternalIPs, &w))
 	}
 	s.DrainTimeout, s.DirectReturn = drainTimeout(s, o.Annotations, &w), directReturn(s, o.Annotations, &w)
-	s.Findings = w.all()
+	s.Findings = w.All()
 	return out
 }
 
@@ -79,18 +79,18 @@ func serviceType(t corev1.ServiceType) model.ServiceType {
 	return model.TypeClusterIP
 }
 
-func ports(all []corev1.ServicePort, w *warnings) []model.Port {
+func ports(all []corev1.ServicePort, w *model.Warnings) []model.Port {
 	var out []model.Port
 	for i := range all {
 		p := &all[i]
 		protocol, ok := Protocol(p.Protocol)
 		if !ok {
-			w.addf("port %q has an unknown protocol %q", p.Name, p.Protocol)
+			w.Addf("port %q has an unknown protocol %q", p.Name, p.Protocol)
 			continue
 		}
-		number, ok := parsePort(p.Port)
+		number, ok := model.PortNumber(p.Port)
 		if !ok {
-			w.addf("port %q has an invalid number: %d", p.Name, p.Port)
+			w.Addf("port %q has an invalid number: %d", p.Name, p.Port)
 			continue
 		}
 		port := model.Port{Name: p.Name, Protocol: protocol, Port: number, TargetPort: p.TargetPort.String(),
@@ -99,9 +99,9 @@ func ports(all []corev1.ServicePort, w *warnings) []model.Port {
 			port.TargetPort = strconv.Itoa(int(p.Port))
 		}
 		if p.NodePort != 0 {
-			if port.NodePort, ok = parsePort(p.NodePort); !ok {
+			if port.NodePort, ok = model.PortNumber(p.NodePort); !ok {
 				port.NodePort = 0
-				w.addf("port %q has an invalid nodePort: %d", p.Name, p.NodePort)
+				w.Addf("port %q has an invalid nodePort: %d", p.Name, p.NodePort)
 			}
 		}
 		out = append(out, port)
@@ -109,20 +109,20 @@ func ports(all []corev1.ServicePort, w *warnings) []model.Port {
 	return out
 }
 
-func clusterIPs(spec *corev1.ServiceSpec, w *warnings) []netip.Addr {
+func clusterIPs(spec *corev1.ServiceSpec, w *model.Warnings) []netip.Addr {
 	given := spec.ClusterIPs
 	if len(given) == 0 && spec.ClusterIP != "" {
 		given = []string{spec.ClusterIP}
 	}
 	if len(given) == 0 {
-		w.addf("the Service has no clusterIP; the API sets one when it creates a Service")
+		w.Addf("the Service has no clusterIP; the API sets one when it creates a Service")
 	}
 	var out []netip.Addr
 	for _, s := range given {
 		if a, ok := parseAddr(s); ok {
 			out = append(out, a)
 		} else {
-			w.addf("clusterIP %q is not an address", s)
+			w.Addf("clusterIP %q is not an address", s)
 		}
 	}
 	return out
@@ -135,7 +135,7 @@ func policies(s *model.Service, spec *corev1.ServiceSpec) {
 	external := s.Type == model.TypeNodePort || s.Type == model.TypeLoadBalancer || len(spec.ExternalIPs) > 0
 	if external && spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 		s.ExternalTrafficPolicy = model.Local
-		if n, ok := parsePort(spec.HealthCheckNodePort); ok && s.Type == model.TypeLoadBalancer {
+		if n, ok := model.PortNumber(spec.HealthCheckNodePort); ok && s.Type == model.TypeLoadBalancer {
 			s.HealthCheckNodePort = n
 		}
 	}
@@ -159,7 +159,7 @@ func affinity(spec *corev1.ServiceSpec) time.Duration {
 }
 
 // sourceRanges reads loadBalancerSourceRanges. A range with all addresses of a family is the same as no range of it.
-func sourceRanges(given []string, w *warnings) []netip.Prefix {
+func sourceRanges(given []string, w *model.Warnings) []netip.Prefix {
 	var out []netip.Prefix
 	var all4, all6 bool
 	for _, s := range given {
@@ -168,11 +168,11 @@ func sourceRanges(given []string, w *warnings) []netip.Prefix {
 		}
 		p, masked, ok := parsePrefix(s)
 		if !ok {
-			w.addf("loadBalancerSourceRanges: %q is not an address range", s)
+			w.Addf("loadBalancerSourceRanges: %q is not an address range", s)
 			continue
 		}
 		if masked {
-			w.addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s", s, p)
+			w.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s", s, p)
 		}
 		all4 = all4 || p.Bits() == 0 && p.Addr().Is4()
 		all6 = all6 || p.Bits() == 0 && p.Addr().Is6()

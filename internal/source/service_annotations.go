@@ -10,13 +10,13 @@ import (
 )
 
 // ignoreAnnotation reports that the Service works as without one of minato's annotations. why has the reason.
-func (w *warnings) ignoreAnnotation(key string, why model.Finding) {
+func ignoreAnnotation(w *model.Warnings, key string, why model.Finding) {
 	why.Text = "annotation " + key + " is ignored: " + why.Text
-	w.add(why.CausedBy(model.KindAnnotation, model.ObjectName{Name: key}))
+	w.Add(why.CausedBy(model.KindAnnotation, model.ObjectName{Name: key}))
 }
 
 // ownAnnotation returns one of minato's annotations, and reports a misspelled one.
-func ownAnnotation(annotations map[string]string, key string, w *warnings) (text string, given bool) {
+func ownAnnotation(annotations map[string]string, key string, w *model.Warnings) (text string, given bool) {
 	misspelled := ""
 	for other := range annotations {
 		if typo.Similar(other, key) {
@@ -24,14 +24,14 @@ func ownAnnotation(annotations map[string]string, key string, w *warnings) (text
 		}
 	}
 	if misspelled != "" {
-		w.ignoreAnnotation(misspelled, model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", key))
+		ignoreAnnotation(w, misspelled, model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", key))
 	}
 	text, given = annotations[key]
 	return text, given
 }
 
 // drainTimeout returns nil if the annotation is missing or unusable.
-func drainTimeout(s *model.Service, annotations map[string]string, w *warnings) *time.Duration {
+func drainTimeout(s *model.Service, annotations map[string]string, w *model.Warnings) *time.Duration {
 	text, given := ownAnnotation(annotations, model.DrainAnnotation, w)
 	if !given {
 		return nil
@@ -49,11 +49,11 @@ func drainTimeout(s *model.Service, annotations map[string]string, w *warnings) 
 	default:
 		return &timeout
 	}
-	w.ignoreAnnotation(model.DrainAnnotation, why)
+	ignoreAnnotation(w, model.DrainAnnotation, why)
 	return nil
 }
 
-func directReturn(s *model.Service, annotations map[string]string, w *warnings) bool {
+func directReturn(s *model.Service, annotations map[string]string, w *model.Warnings) bool {
 	text, given := ownAnnotation(annotations, model.DirectAnnotation, w)
 	if !given {
 		return false
@@ -66,7 +66,7 @@ func directReturn(s *model.Service, annotations map[string]string, w *warnings) 
 		why = s.DirectObstacle()
 	}
 	if why.Text != "" {
-		w.ignoreAnnotation(model.DirectAnnotation, why)
+		ignoreAnnotation(w, model.DirectAnnotation, why)
 	}
 	return on && why.Text == ""
 }

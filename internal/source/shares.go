@@ -115,23 +115,23 @@ func (w *world) withShares(r *record, svc *model.Service) *model.Service {
 		return svc
 	}
 	from := svc.Slices[i]
-	var warn warnings
+	var warn model.Warnings
 	for _, s := range svc.Slices[i+1:] {
 		if s.Shares != "" && s.Shares != from.Shares {
-			warn.addf("annotation %s of EndpointSlice %s is not used, because EndpointSlice %s has it too",
+			warn.Addf("annotation %s of EndpointSlice %s is not used, because EndpointSlice %s has it too",
 				SharesAnnotation, s.Name, from.Name)
 		}
 	}
 	ports, err := decodeShares(from.Shares)
 	if err != nil {
-		warn.addf("annotation %s of EndpointSlice %s is not used: %.200s", SharesAnnotation, from.Name, err)
+		warn.Addf("annotation %s of EndpointSlice %s is not used: %.200s", SharesAnnotation, from.Name, err)
 	}
 	j := shareJoin{world: w, from: r, targets: map[model.ServiceName]*model.Service{}}
 	svc.Shares = map[string][]model.ServiceShare{}
 	for _, p := range svc.Ports {
 		shares, err := j.port(ports[p.Name], p.Protocol)
 		if err != nil {
-			warn.addf("port %q gets no connections, because of annotation %s of EndpointSlice %s: %s", p.Name,
+			warn.Addf("port %q gets no connections, because of annotation %s of EndpointSlice %s: %s", p.Name,
 				SharesAnnotation, from.Name, err)
 			shares = []model.ServiceShare{{Share: model.Share{Weight: 1}, Problem: err.Error()}}
 		}
@@ -139,7 +139,7 @@ func (w *world) withShares(r *record, svc *model.Service) *model.Service {
 			svc.Shares[p.Name] = shares
 		}
 	}
-	svc.Findings.Add(warn.all()...)
+	svc.Findings.Add(warn.All()...)
 	return svc
 }
 

@@ -55,7 +55,7 @@ func Slice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
 			"(addressType FQDN), and connections need addresses", o.Name)}
 		return out, true
 	}
-	var w warnings
+	var w model.Warnings
 	if t, err := time.Parse(time.RFC3339Nano, o.Annotations[corev1.EndpointsLastChangeTriggerTime]); err == nil {
 		sl.Triggered = t
 	}
@@ -72,7 +72,7 @@ func Slice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
 			sl.Backends = append(sl.Backends, b)
 		}
 	}
-	out.Findings = w.all()
+	out.Findings = w.All()
 	return out, true
 }
 
@@ -110,7 +110,7 @@ func slicePorts(all []discoveryv1.EndpointPort) []slicePort {
 			continue
 		}
 		protocol, known := Protocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP))
-		if number, ok := parsePort(*p.Port); ok && known {
+		if number, ok := model.PortNumber(*p.Port); ok && known {
 			out = append(out, slicePort{*p.Name, number, protocol})
 		}
 	}
@@ -122,15 +122,15 @@ func slicePorts(all []discoveryv1.EndpointPort) []slicePort {
 
 // endpoint converts what the backends of all ports of an endpoint share. Only its first address counts: the API
 // gives no meaning to others.
-func endpoint(o *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint, ipv6 bool, w *warnings) (model.Backend,
+func endpoint(o *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint, ipv6 bool, w *model.Warnings) (model.Backend,
 	netip.Addr, bool) {
 	if len(e.Addresses) == 0 {
-		w.addf("EndpointSlice %s has an endpoint without an address", o.Name)
+		w.Addf("EndpointSlice %s has an endpoint without an address", o.Name)
 		return model.Backend{}, netip.Addr{}, false
 	}
 	addr, ok := parseAddr(e.Addresses[0])
 	if !ok || addr.Is6() != ipv6 {
-		w.addf("EndpointSlice %s has an endpoint %q, which is not an %s address", o.Name, e.Addresses[0], o.AddressType)
+		w.Addf("EndpointSlice %s has an endpoint %q, which is not an %s address", o.Name, e.Addresses[0], o.AddressType)
 		return model.Backend{}, netip.Addr{}, false
 	}
 	b := model.Backend{

@@ -6,6 +6,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/gateway"
+	"minato/internal/source/metallb"
 	"minato/internal/sys/guard"
 )
 
@@ -19,8 +20,7 @@ type world struct {
 	machines    machines
 	agents      agents
 	names       interner
-	validPools  *PoolConfig // the newest one without an error
-	custom      customPools
+	metalLB     *metallb.Configuration
 	nodeLabels  map[string]bool // keys that matter, see node
 	ownSpeakers []string        // see model.LoadBalancing.TakenOver
 
@@ -45,8 +45,7 @@ type record struct {
 func newWorld() world {
 	return world{Batch: newBatch(), services: map[model.ServiceName]*record{}, claims: newClaims(), names: interner{},
 		unjoined: map[model.IngressName]model.SetAside{}, agents: agents{live: map[string]int{}}, machines: newMachines(),
-		custom: customPools{pools: accepted[*PoolObject]{}, advertisements: accepted[*AdvertisementObject]{},
-			bgp: newCustomBGP()},
+		metalLB:   metallb.NewConfiguration(),
 		referrers: referrers{}, adopted: newAdopted(), gateways: gateway.NewGraph(), sharers: newSharers()}
 }
 

@@ -18,6 +18,7 @@ import (
 	"minato/internal/model"
 	routes "minato/internal/route"
 	"minato/internal/source"
+	sourceingress "minato/internal/source/ingress"
 	"minato/internal/statuswriter/events"
 	"minato/internal/statuswriter/front"
 )
@@ -211,7 +212,7 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 		_, err = classes.Create(ctx, &networkingv1.IngressClass{
 			ObjectMeta: metav1.ObjectMeta{Name: source.DefaultIngressClass,
 				Annotations: map[string]string{networkingv1.AnnotationIsDefaultIngressClass: "true"}},
-			Spec: networkingv1.IngressClassSpec{Controller: source.IngressController},
+			Spec: networkingv1.IngressClassSpec{Controller: sourceingress.Controller},
 		}, metav1.CreateOptions{})
 	}
 	if err != nil && !apierrors.IsAlreadyExists(err) {

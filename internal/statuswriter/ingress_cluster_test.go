@@ -12,11 +12,11 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/model"
-	"minato/internal/source"
+	sourceingress "minato/internal/source/ingress"
 )
 
 var minatoClass = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
-	Spec: networkingv1.IngressClassSpec{Controller: source.IngressController}}
+	Spec: networkingv1.IngressClassSpec{Controller: sourceingress.Controller}}
 
 // frontOfManifests is the Service in front of the proxies as Kubernetes keeps it: node2's agent is not ready.
 func frontOfManifests() (*corev1.Service, *discoveryv1.EndpointSlice) {
@@ -73,7 +73,7 @@ func TestTheClassIsMadeOnlyWhereThereIsNone(t *testing.T) {
 	w := newIngressWorld(t)
 	w.eventually("the class", func() bool {
 		c, err := w.client.NetworkingV1().IngressClasses().Get(t.Context(), "minato", metav1.GetOptions{})
-		return err == nil && c.Spec.Controller == source.IngressController &&
+		return err == nil && c.Spec.Controller == sourceingress.Controller &&
 			c.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
 	})
 	other := newIngressWorld(t, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}})

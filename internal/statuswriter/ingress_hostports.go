@@ -9,7 +9,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"minato/internal/model"
-	"minato/internal/source"
 	"minato/internal/statuswriter/events"
 )
 
@@ -82,7 +81,7 @@ func (h *HostPorts) of(n proxy) (all []takenPort) {
 			at, err := netip.ParseAddr(p.HostIP)
 			if (err != nil || at.IsUnspecified() || slices.Contains(n.Addrs, at)) &&
 				(p.HostPort == int32(n.ports.HTTP) || p.HostPort == int32(n.ports.HTTPS)) {
-				all = append(all, takenPort{model.ConfigObject{APIVersion: "v1", Kind: "Pod", Name: source.NameOf(pod),
+				all = append(all, takenPort{model.ConfigObject{APIVersion: "v1", Kind: "Pod", Name: model.NameOf(pod),
 					UID: string(pod.UID)}, n.Name, p.HostPort})
 			}
 		}

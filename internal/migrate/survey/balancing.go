@@ -11,6 +11,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/source/metallb"
 )
 
 // ReadBalancing returns the load balancers as the agents will see them without MetalLB, with the agents' settings. It
@@ -36,7 +37,7 @@ type poolReader struct {
 }
 
 func (r poolReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	if k.Group == source.MetalLBGroup {
+	if k.Group == metallb.Group {
 		q.Namespace = r.namespace
 	}
 	return r.api.Each(ctx, k, q, yield)

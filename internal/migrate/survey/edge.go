@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // balancerSetting returns a setting of the agents, or "".
@@ -26,12 +27,12 @@ func (c *Cluster) balancerSetting(key string) string {
 
 // PoolNamespace returns the namespace in which the agents look for pools, and for MetalLB.
 func (c *Cluster) PoolNamespace() string {
-	return cmp.Or(c.balancerSetting("pool-namespace"), source.PoolConfigNamespace)
+	return cmp.Or(c.balancerSetting("pool-namespace"), metallb.PoolConfigNamespace)
 }
 
 // oldPools returns the pools in the format of MetalLB up to v0.12.
 func (c *Cluster) oldPools() string {
-	return c.ConfigMaps.Data(c.PoolNamespace(), source.PoolConfigName)["config"]
+	return c.ConfigMaps.Data(c.PoolNamespace(), metallb.PoolConfigName)["config"]
 }
 
 // hasPools reports whether load balancer addresses are configured in MetalLB's way.

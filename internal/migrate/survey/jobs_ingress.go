@@ -12,7 +12,7 @@ import (
 
 	"minato/internal/inspect/report"
 	"minato/internal/model"
-	"minato/internal/source"
+	"minato/internal/source/ingress"
 )
 
 // judgeIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
@@ -52,7 +52,7 @@ func judgePods(c *Cluster, j *report.Job, d *appsv1.Deployment, used []string) {
 	default:
 		j.Fail("Service "+name+" does not select the pods of class "+own, advice)
 	}
-	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return source.ClassOf(&o) == own }) &&
+	if slices.ContainsFunc(c.Ingresses, func(o networkingv1.Ingress) bool { return ingress.ClassOf(&o) == own }) &&
 		!slices.ContainsFunc(c.Classes, func(o networkingv1.IngressClass) bool { return o.Name == own }) &&
 		!slices.Contains(takenOver, own) {
 		j.Fail("IngressClass "+own+" is missing, so its Ingresses are not served", advice)
@@ -66,7 +66,7 @@ func usedClasses(c *Cluster) []string {
 	})
 	used := map[string]bool{}
 	for i := range c.Ingresses {
-		if class := source.ClassOf(&c.Ingresses[i]); class == "" && byDefault != nil {
+		if class := ingress.ClassOf(&c.Ingresses[i]); class == "" && byDefault != nil {
 			used[byDefault.Name] = true
 		} else {
 			used[class] = true
@@ -98,7 +98,7 @@ func readyClasses(c *Cluster) map[string][]string {
 	})
 	controllers := c.controllers()
 	for _, o := range c.Classes {
-		if o.Spec.Controller == source.IngressController {
+		if o.Spec.Controller == ingress.Controller {
 			add(o.Name, AgentName, agentsReady)
 		}
 		for _, old := range controllers {

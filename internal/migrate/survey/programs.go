@@ -15,8 +15,8 @@ import (
 
 	"minato/internal/dataplane/kubeproxy"
 	"minato/internal/model"
-	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/source/metallb"
 )
 
 // Names and labels by which the programs are known.
@@ -143,7 +143,7 @@ func (w *Workloads) ofAdministrators(sets []*appsv1.DaemonSet) []*appsv1.DaemonS
 }
 
 func (w *Workloads) mayBeTenants(d *appsv1.DaemonSet) bool {
-	return d.Namespace != System && d.Namespace != source.PoolConfigNamespace && !w.runsOnHosts(d)
+	return d.Namespace != System && d.Namespace != metallb.PoolConfigNamespace && !w.runsOnHosts(d)
 }
 
 // Components returns the jobs that the configuration of the agents names. It ignores the container's command, in which

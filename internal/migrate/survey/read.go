@@ -27,6 +27,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/source/metallb"
 )
 
 // System is the namespace of kube-proxy, CoreDNS and minato's DNS pods.
@@ -97,7 +98,7 @@ func CustomResources() []schema.GroupVersionResource {
 	all := slices.Concat(jobResources(), checkedResources(), neighbourResources())
 	for _, in := range source.DefaultInputs() {
 		for _, version := range in.Versions {
-			if in.Group == source.MetalLBGroup {
+			if in.Group == metallb.Group {
 				all = append(all, in.In(version))
 			}
 		}
@@ -220,7 +221,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 	for _, at := range c.wantedConfigMaps() {
 		c.readConfigMap(ctx, client, at[0], at[1])
 	}
-	c.readConfigMap(ctx, client, c.PoolNamespace(), source.PoolConfigName) // the agents' ConfigMap names the namespace
+	c.readConfigMap(ctx, client, c.PoolNamespace(), metallb.PoolConfigName) // the agents' ConfigMap names the namespace
 	c.readCustom(ctx, client, jobResources())
 	return c, ctx.Err()
 }

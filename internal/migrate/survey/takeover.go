@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"minato/internal/model"
-	"minato/internal/source"
+	"minato/internal/source/ingress"
 	"minato/internal/source/installation"
 	"minato/internal/source/nginx"
 )
@@ -182,7 +182,7 @@ func (t *TakeOver) pending() bool { return t.Pods != nil && t.Old != nil && !t.O
 
 // Serves reports whether minato's pods serve an Ingress in the place of ingress-nginx.
 func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
-	class := source.ClassOf(o)
+	class := ingress.ClassOf(o)
 	return slices.ContainsFunc(t.policy.TakenOver(), func(own string) bool {
 		return own == class || class == "" && t.flags(own).Is("watch-ingress-without-class", true)
 	})

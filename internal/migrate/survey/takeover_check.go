@@ -43,7 +43,7 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 	o.oldNodes, oldRead = nodes(t.Old.GetNamespace(), t.Old.Selector)
 	o.ownNodes, ownRead = nodes(t.Pods.Namespace, t.Pods.Spec.Selector)
 	var err error
-	o.Verdict, err = ingress.Judge(ctx, client, ingress.Switch{From: source.NameOf(t.Old), Class: t.Class,
+	o.Verdict, err = ingress.Judge(ctx, client, ingress.Switch{From: model.NameOf(t.Old), Class: t.Class,
 		Policy: t.policy})
 	if !c.found("the routes of class "+t.Class, err) || !oldRead || !ownRead {
 		return nil

@@ -17,8 +17,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"minato/internal/model"
-	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/source/metallb"
 )
 
 // Values are the values of minato's chart that depend on the cluster. They suffice for `helm template`, which cannot
@@ -202,7 +202,7 @@ func agentSettings(c *Cluster, components []Component) Settings {
 		s["health-port"] = fmt.Sprint(model.SpareHealthPort)
 	}
 	if speakers := c.speakers(); len(speakers) > 0 && slices.Contains(components, LoadBalancer) {
-		if namespace := speakers[0].Namespace; namespace != source.PoolConfigNamespace {
+		if namespace := speakers[0].Namespace; namespace != metallb.PoolConfigNamespace {
 			s["pool-namespace"] = namespace
 		}
 		class, _ := Flag(speakerOf(speakers[0]), "lb-class")

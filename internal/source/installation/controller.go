@@ -12,7 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
-	"minato/internal/source"
+	"minato/internal/source/ingress"
 	"minato/internal/source/nginx"
 )
 
@@ -44,9 +44,9 @@ type Toleration = corev1.Toleration
 
 func (c *Cluster) findControllers(ctx context.Context) error {
 	slices.SortFunc(c.ingresses,
-		func(a, b *networkingv1.Ingress) int { return source.NameOf(a).Compare(source.NameOf(b)) })
+		func(a, b *networkingv1.Ingress) int { return model.NameOf(a).Compare(model.NameOf(b)) })
 	for _, o := range c.ingresses {
-		c.Ingresses = append(c.Ingresses, source.Ingress(o))
+		c.Ingresses = append(c.Ingresses, ingress.Read(o))
 	}
 	byName := func(a, b *workload) int { return a.name.Compare(b.name) }
 	slices.SortFunc(c.workloads, byName)

@@ -22,6 +22,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/ingress"
 	"minato/internal/source/kube"
 	"minato/internal/source/manifest"
 	"minato/internal/text/plural"
@@ -102,7 +103,7 @@ func Of(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 			continue
 		}
 		for _, i := range c.ingresses { // the API does this only when it creates an Ingress
-			if i.CreationTimestamp.IsZero() && source.ClassOf(i) == "" {
+			if i.CreationTimestamp.IsZero() && ingress.ClassOf(i) == "" {
 				i.Spec.IngressClassName = &name
 			}
 		}
@@ -122,17 +123,17 @@ func (c *Cluster) add(o runtime.Object) {
 		c.services = append(c.services, o)
 		c.listed.Put(o)
 	case *appsv1.Deployment:
-		c.workloads = appendWorkload(c.workloads, workload{kind: "Deployment", name: source.NameOf(o),
+		c.workloads = appendWorkload(c.workloads, workload{kind: "Deployment", name: model.NameOf(o),
 			template: o.Spec.Template, replicas: o.Spec.Replicas})
 	case *appsv1.StatefulSet:
-		c.workloads = appendWorkload(c.workloads, workload{kind: "StatefulSet", name: source.NameOf(o),
+		c.workloads = appendWorkload(c.workloads, workload{kind: "StatefulSet", name: model.NameOf(o),
 			template: o.Spec.Template, replicas: o.Spec.Replicas})
 	case *appsv1.DaemonSet:
-		c.workloads = appendWorkload(c.workloads, workload{kind: daemonSet, name: source.NameOf(o),
+		c.workloads = appendWorkload(c.workloads, workload{kind: daemonSet, name: model.NameOf(o),
 			template: o.Spec.Template, replicas: new(o.Status.DesiredNumberScheduled)})
 	case *corev1.Pod:
 		if !kube.PodEnded(o) {
-			c.pods = appendWorkload(c.pods, workload{kind: "Pod", name: source.NameOf(o),
+			c.pods = appendWorkload(c.pods, workload{kind: "Pod", name: model.NameOf(o),
 				template: corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}, replicas: new(int32(1))})
 		}
 	}

@@ -53,7 +53,7 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	}
 	standIn, err := r.standIn(k, model.ObjectName{Namespace: q.Namespace, Name: q.Name})
 	if err == nil {
-		r.Skip(k.Name, source.NameOf(standIn), r.whyUnread)
+		r.Skip(k.Name, model.NameOf(standIn), r.whyUnread)
 		yield(standIn)
 	}
 	return err

@@ -13,7 +13,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
-	"minato/internal/source"
 )
 
 // Service leads to the pods of a Controller.
@@ -68,7 +67,7 @@ func (c *Cluster) servicesOf(w *workload, controller *Controller) (all []Service
 func (c *Cluster) AssumeService(to *Controller, configMap model.ObjectName) {
 	name := cmp.Or(configMap, model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"})
 	for _, o := range c.services {
-		if source.NameOf(o) == name {
+		if model.NameOf(o) == name {
 			to.Services = []Service{service(o, &corev1.Container{})}
 		}
 	}
@@ -85,7 +84,7 @@ var (
 )
 
 func service(o *corev1.Service, container *corev1.Container) Service {
-	s := Service{Name: source.NameOf(o), Type: string(cmp.Or(o.Spec.Type, corev1.ServiceTypeClusterIP)),
+	s := Service{Name: model.NameOf(o), Type: string(cmp.Or(o.Spec.Type, corev1.ServiceTypeClusterIP)),
 		Class: ptr.Deref(o.Spec.LoadBalancerClass, ""), TrafficPolicy: string(o.Spec.ExternalTrafficPolicy),
 		SourceRanges: o.Spec.LoadBalancerSourceRanges, Annotations: map[string]string{},
 		Addresses: append([]string{o.Spec.LoadBalancerIP}, o.Spec.ExternalIPs...)}

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // account is a Reader that gets as much from an API as the rights of a user allow. It returns no source.Unread, and
@@ -46,7 +47,7 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 	if err := a.api.Each(ctx, k, q, yield); !source.IsUnread(err) {
 		return err
 	}
-	if a.refused(k); !k.Namespaced() || k.Group == source.MetalLBGroup { // a part of the pools is of no use
+	if a.refused(k); !k.Namespaced() || k.Group == metallb.Group { // a part of the pools is of no use
 		return nil
 	}
 	for _, q.Namespace = range a.namespaces {

@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"minato/internal/model"
-	"minato/internal/source"
 	"minato/internal/source/gateway"
 )
 
@@ -84,7 +83,7 @@ type gatewayAPI struct {
 }
 
 func (a *gatewayAPI) add(u *unstructured.Unstructured) {
-	ref := model.ObjectRef{Kind: u.GetKind(), ObjectName: source.NameOf(u)}
+	ref := model.ObjectRef{Kind: u.GetKind(), ObjectName: model.NameOf(u)}
 	a.objects[ref] = u.DeepCopy() // a Reader may share its objects
 }
 

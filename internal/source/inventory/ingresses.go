@@ -8,7 +8,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"minato/internal/model"
-	"minato/internal/source"
+	"minato/internal/source/ingress"
 	"minato/internal/source/nginx"
 )
 
@@ -20,13 +20,13 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 		someNginx = someNginx || like(class.Controller)
 	}
 	for _, o := range c.ingresses {
-		i := source.Ingress(o)
+		i := ingress.Read(o)
 		if c.nginx[i.Class] != nil { // the Builder reads it again, with the defaults of the ConfigMap
 			all = append(all, i)
 			continue
 		}
 		controller := c.Classes[i.Class].Controller
-		if controller != "" && controller != source.IngressController {
+		if controller != "" && controller != ingress.Controller {
 			i = withoutAnnotations(o)
 		}
 		if !like(controller) && !like(i.Class) && !i.Regex && (i.Class != "" || !someNginx) {
@@ -52,7 +52,7 @@ func withoutAnnotations(o *networkingv1.Ingress) *model.Ingress {
 	for _, key := range ignored {
 		delete(o.Annotations, key)
 	}
-	i := source.Ingress(o)
+	i := ingress.Read(o)
 	i.Ignored = ignored
 	return i
 }

@@ -23,6 +23,7 @@ import (
 	"minato/internal/model/netpol"
 	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/source/metallb"
 )
 
 // Object is an API object with its type, or a custom resource without one.
@@ -162,7 +163,7 @@ func (c *collection) note(k source.Kind, o source.Object) {
 	case *unstructured.Unstructured:
 		if k.ForGateways() {
 			c.gateways.add(o)
-		} else if k.Name == "IPAddressPool" && c.poolNamespace != source.PoolConfigNamespace {
+		} else if k.Name == "IPAddressPool" && c.poolNamespace != metallb.PoolConfigNamespace {
 			c.poolNamespace = o.GetNamespace()
 		}
 	}
@@ -190,7 +191,7 @@ func (c *collection) addService(o *corev1.Service) {
 	if _, ok := c.namespaces[o.Namespace]; !ok { // the account may not list them
 		c.namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 	}
-	name := source.NameOf(o)
+	name := model.NameOf(o)
 	c.ServiceLabels[name] = o.Labels
 	// Kubespray and RKE2 give the Service another name, but the usual label.
 	if name == model.DNSService || c.DNS.Name == "" && name.Namespace == model.DNSService.Namespace &&

@@ -9,6 +9,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/ingress"
 )
 
 // addClass also looks at the label of the chart, because each further installation has another spec.controller.
@@ -17,7 +18,7 @@ func (c *collection) addClass(o *networkingv1.IngressClass) {
 		Default: o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"}
 	if strings.Contains(o.Spec.Controller+" "+o.Labels["app.kubernetes.io/name"], "ingress-nginx") {
 		c.nginx[o.Name] = source.IngressClass(o)
-	} else if o.Spec.Controller == source.IngressController && o.Spec.Parameters != nil {
+	} else if o.Spec.Controller == ingress.Controller && o.Spec.Parameters != nil {
 		c.parametrized = append(c.parametrized, o)
 	}
 }
@@ -38,7 +39,7 @@ func (c *collection) setIngresses(b *source.Batch) {
 // ofMinato reports whether minato is the controller of a class. Manifests rarely have its IngressClass.
 func (c *collection) ofMinato(class string) bool {
 	controller := c.Classes[class].Controller
-	return controller == source.IngressController || controller == "" && class == source.DefaultIngressClass
+	return controller == ingress.Controller || controller == "" && class == source.DefaultIngressClass
 }
 
 // withOwners leaves Adopted only to the Ingresses of other controllers. Those may give a protection that minato cannot,

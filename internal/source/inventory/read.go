@@ -13,6 +13,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/source/metallb"
 )
 
 // Read lists the objects of a cluster. If the account may not list a kind in the whole cluster, Read tries the
@@ -65,7 +66,7 @@ func (c *collection) reduce(b *source.Batch, a *account) {
 // IsMetalLBResource reports whether an entry of Inventory.Unread belongs to MetalLB.
 func IsMetalLBResource(resource string) bool {
 	return slices.ContainsFunc(source.DefaultInputs(),
-		func(in source.Input) bool { return in.Group == source.MetalLBGroup && in.Resource == resource })
+		func(in source.Input) bool { return in.Group == metallb.Group && in.Resource == resource })
 }
 
 // guessNodes returns the nodes that endpoints and pods name, for an account that may not list nodes.

@@ -21,7 +21,7 @@ func Annotation(ctx context.Context, client API, scope, key string) func(model.O
 		if !done {
 			err = ReaderOf(client).Each(ctx, k, source.Query{Namespace: namespace}, func(o source.Object) {
 				if value := o.GetAnnotations()[key]; value != "" {
-					values[model.ObjectRef{Kind: k.Name, ObjectName: source.NameOf(o)}] = value
+					values[model.ObjectRef{Kind: k.Name, ObjectName: model.NameOf(o)}] = value
 				}
 			})
 			listed[[2]string{k.Name, namespace}] = err

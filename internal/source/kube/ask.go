@@ -9,6 +9,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // Allowed returns the Kinds that the client may read, judging by one request for each. With any other, Run never
@@ -26,7 +27,7 @@ func Allowed(ctx context.Context, client kubernetes.Interface, poolNamespace str
 		return allowed
 	}
 	k.DNS = mayList(source.ConfigMapKind, source.DNSConfigNamespace, source.DNSConfigName)
-	k.LoadBalancing = mayList(source.ConfigMapKind, poolNamespace, source.PoolConfigName)
+	k.LoadBalancing = mayList(source.ConfigMapKind, poolNamespace, metallb.PoolConfigName)
 	k.Ingresses = mayList(source.IngressKind, "", "")
 	return k, err
 }

@@ -16,7 +16,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"minato/internal/model"
-	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // The cluster has BGPPeer only in v1beta1, and a pool that does not fit its type.
@@ -96,7 +96,7 @@ func TestSecretsAreRequestedOnlyOnceAPeerNamesOne(t *testing.T) {
 // withPassword returns an API that has the Secret md5.
 func withPassword() *fake.Clientset {
 	return fake.NewClientset(namespace, &corev1.Secret{Type: corev1.SecretTypeBasicAuth,
-		ObjectMeta: metav1.ObjectMeta{Namespace: source.PoolConfigNamespace, Name: "md5"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: metallb.PoolConfigNamespace, Name: "md5"},
 		Data:       map[string][]byte{"password": []byte("x")}})
 }
 

@@ -71,8 +71,8 @@ func (p *Pods) configMaps(scope string, workloads []model.ObjectRef) map[model.O
 		})
 	}
 	keep := func(o *corev1.ConfigMap) {
-		if _, ok := used[source.NameOf(o)]; ok {
-			used[source.NameOf(o)] = o
+		if _, ok := used[model.NameOf(o)]; ok {
+			used[model.NameOf(o)] = o
 		}
 	}
 	if len(namespaces) > 1 && ReaderOf(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},

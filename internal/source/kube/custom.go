@@ -6,6 +6,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // clients is a client that also knows custom resources.
@@ -41,6 +42,6 @@ func ReaderOf(client kubernetes.Interface) source.Reader {
 
 // MetalLBResource names a kind of MetalLB's custom resources.
 func MetalLBResource(plural string) schema.GroupVersionResource {
-	v, _ := schema.ParseGroupVersion(source.MetalLBVersion)
+	v, _ := schema.ParseGroupVersion(metallb.Version)
 	return v.WithResource(plural)
 }

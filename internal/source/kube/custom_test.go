@@ -20,11 +20,12 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 func custom(kind, name string, spec map[string]any) *unstructured.Unstructured {
-	return &unstructured.Unstructured{Object: map[string]any{"apiVersion": source.MetalLBVersion, "kind": kind,
-		"metadata": map[string]any{"namespace": source.PoolConfigNamespace, "name": name}, "spec": spec}}
+	return &unstructured.Unstructured{Object: map[string]any{"apiVersion": metallb.Version, "kind": kind,
+		"metadata": map[string]any{"namespace": metallb.PoolConfigNamespace, "name": name}, "spec": spec}}
 }
 
 func metalLBClient() *dynamicfake.FakeDynamicClient {

@@ -47,7 +47,7 @@ func (p *Pods) Add(objects ...runtime.Object) {
 			h.addPod(pod)
 			p.samples.add(o, pod)
 		case *corev1.ConfigMap:
-			h.configMaps[source.NameOf(o)] = o
+			h.configMaps[model.NameOf(o)] = o
 		case *corev1.Namespace:
 			h.labels[o.Name] = labelsOf(o)
 		case *discoveryv1.EndpointSlice:

@@ -48,7 +48,7 @@ func TestAProxyAloneReadsOtherNodesOnlyWhenAServiceAsksForASystemPort(t *testing
 			t.Errorf("a proxy asks for %s", r)
 		}
 	}
-	frontends := b.Current().Service(source.NameOf(web)).Frontends
+	frontends := b.Current().Service(model.NameOf(web)).Frontends
 	if !slices.ContainsFunc(frontends, func(f model.Frontend) bool { return f.Machine }) {
 		t.Error("the other ports of an address that may be a node's would be dropped")
 	}
@@ -59,7 +59,7 @@ func TestAProxyAloneReadsOtherNodesOnlyWhenAServiceAsksForASystemPort(t *testing
 	b.Update(func(b *source.Batch) { b.Services.Set(source.Service(thief)) })
 	eventually(t, b, "only the other node's port is refused", func(s *model.Snapshot) bool {
 		var served []string
-		for _, f := range s.Service(source.NameOf(thief)).Frontends {
+		for _, f := range s.Service(model.NameOf(thief)).Frontends {
 			served = append(served, f.Addr.Addr().String())
 		}
 		if slices.Contains(served, "192.0.2.2") {

@@ -90,7 +90,7 @@ func slim(o runtime.Object) *slimPod {
 	if !ok {
 		return o.(*slimPod)
 	}
-	out := &slimPod{name: source.NameOf(pod)}
+	out := &slimPod{name: model.NameOf(pod)}
 	for _, ip := range pod.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil && !PodEnded(pod) {
 			out.addrs = append(out.addrs, a)
@@ -123,7 +123,7 @@ func (s podAddrsStore) Add(obj any) error { return s.Update(obj) }
 func (s podAddrsStore) Resync() error     { return nil }
 
 func (s podAddrsStore) Delete(obj any) error {
-	return s.Update(&slimPod{name: source.NameOf(obj.(*corev1.Pod))})
+	return s.Update(&slimPod{name: model.NameOf(obj.(*corev1.Pod))})
 }
 
 func (s podAddrsStore) Update(obj any) error {

@@ -20,6 +20,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	sourceingress "minato/internal/source/ingress"
 	"minato/internal/source/nginx"
 )
 
@@ -29,7 +30,7 @@ var (
 	frames = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "security"},
 		Data: map[string]string{"X-Frame-Options": "DENY"}}
 	class = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
-		Spec: networkingv1.IngressClassSpec{Controller: source.IngressController}}
+		Spec: networkingv1.IngressClassSpec{Controller: sourceingress.Controller}}
 	site = &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site",
 		Annotations: map[string]string{nginx.Prefix + "auth-type": "basic", nginx.Prefix + "auth-secret": "users",
 			nginx.Prefix + "custom-headers": "default/security"}},
@@ -38,7 +39,7 @@ var (
 
 // adaMayEnter reports whether the site is open to the user in the Secret.
 func adaMayEnter(s *model.Snapshot) bool {
-	i := s.Ingress(source.NameOf(site))
+	i := s.Ingress(model.NameOf(site))
 	return i != nil && !i.Protection.Wanted() && i.Policy.Access.Basic.Passwords.Match("ada", "secret")
 }
 
@@ -53,7 +54,7 @@ func TestOnlyNamedObjectsAreRead(t *testing.T) {
 	}
 	eventually(t, b, "the password", adaMayEnter)
 	eventually(t, b, "the headers",
-		func(s *model.Snapshot) bool { return len(s.Ingress(source.NameOf(site)).Policy.ResponseHeaders) == 1 })
+		func(s *model.Snapshot) bool { return len(s.Ingress(model.NameOf(site)).Policy.ResponseHeaders) == 1 })
 	for _, a := range client.Actions() {
 		var fields string
 		switch a := a.(type) {
@@ -78,7 +79,7 @@ func TestIngressesFollowTheParametersOfTheirClass(t *testing.T) {
 	other.Annotations = map[string]string{nginx.Prefix + "proxy-read-timeout": "9"}
 	client := fake.NewClientset(node1, namespace, tuned, other)
 	b := start(t, client)
-	ingress := func(s *model.Snapshot) *model.Ingress { return s.Ingress(source.NameOf(site)) }
+	ingress := func(s *model.Snapshot) *model.Ingress { return s.Ingress(model.NameOf(site)) }
 	eventually(t, b, "closed without the ConfigMap",
 		func(s *model.Snapshot) bool { return s.IngressesKnown && ingress(s).Protection.Wanted() })
 	watches := func(a clienttesting.Action) bool { return a.GetVerb() == "watch" && a.GetNamespace() == "admin" }
@@ -112,7 +113,7 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 		return named && !readable.Load(), nil, context.DeadlineExceeded
 	})
 	b := start(t, client)
-	eventually(t, b, "the Ingress", func(s *model.Snapshot) bool { return s.Ingress(source.NameOf(site)) != nil })
+	eventually(t, b, "the Ingress", func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)) != nil })
 	if b.Current().IngressesKnown {
 		t.Error("the Ingress is served before its passwords are known")
 	}
@@ -132,7 +133,7 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 	}
 	update(open)
 	eventually(t, b, "an Ingress without passwords",
-		func(s *model.Snapshot) bool { return s.Ingress(source.NameOf(site)).Policy.Access == nil })
+		func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)).Policy.Access == nil })
 	// References are followed in order. So when a later Secret is requested, the watch of the first one has ended.
 	later := site.DeepCopy()
 	later.Namespace = "later"
@@ -143,7 +144,7 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 	readable.Store(false)
 	update(site)
 	eventually(t, b, "the Ingress with passwords",
-		func(s *model.Snapshot) bool { return s.Ingress(source.NameOf(site)).Policy.Access != nil })
+		func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)).Policy.Access != nil })
 	if adaMayEnter(b.Current()) {
 		t.Error("a password is accepted that may be out of date")
 	}
@@ -167,7 +168,7 @@ func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 			})
 			b := start(t, client)
 			eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesKnown })
-			problems := strings.Join(said(b.Current().Ingress(source.NameOf(site))), "\n")
+			problems := strings.Join(said(b.Current().Ingress(model.NameOf(site))), "\n")
 			if !strings.Contains(problems, "minato cannot list "+resource) {
 				t.Errorf("the Ingress has the problems %q", problems)
 			}
@@ -176,7 +177,7 @@ func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 			}
 			allowed.Store(true)
 			eventually(t, b, "what may be read now", func(s *model.Snapshot) bool {
-				return adaMayEnter(s) && len(s.Ingress(source.NameOf(site)).Policy.ResponseHeaders) == 1
+				return adaMayEnter(s) && len(s.Ingress(model.NameOf(site)).Policy.ResponseHeaders) == 1
 			})
 		})
 	}
@@ -186,7 +187,7 @@ func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 func TestCertificatesOfAnotherTypeAreReadByName(t *testing.T) {
 	opaque := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "opaque"},
 		Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"tls.crt": []byte("x")}}
-	name := source.NameOf(opaque)
+	name := model.NameOf(opaque)
 	i := site.DeepCopy()
 	i.Annotations, i.Spec.TLS = nil, []networkingv1.IngressTLS{{SecretName: name.Name}}
 	for user, c := range map[string]struct {
@@ -196,7 +197,7 @@ func TestCertificatesOfAnotherTypeAreReadByName(t *testing.T) {
 	}{
 		"an Ingress": {[]runtime.Object{i}, model.IngressPolicy{},
 			func(s *model.Snapshot) string {
-				return strings.Join(s.Ingress(source.NameOf(i)).Findings.Texts(), "; ")
+				return strings.Join(s.Ingress(model.NameOf(i)).Findings.Texts(), "; ")
 			}},
 		"the administrator": {nil, model.IngressPolicy{DefaultCertificate: name},
 			func(s *model.Snapshot) string { return s.DefaultCertificateProblem }},

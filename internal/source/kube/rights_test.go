@@ -15,6 +15,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/metallb"
 )
 
 // rightsIn returns the rules of the roles in some manifests, by namespace. A test of the chart keeps these files equal
@@ -26,7 +27,7 @@ func rightsIn(t *testing.T, files string) map[string][]rbacv1.PolicyRule {
 		for documents := yaml.NewYAMLToJSONDecoder(bytes.NewReader(text)); err == nil; {
 			var role rbacv1.Role
 			if err = documents.Decode(&role); role.Name == "minato-pool-namespace" { // it is bound only there
-				role.Namespace = source.PoolConfigNamespace
+				role.Namespace = metallb.PoolConfigNamespace
 			}
 			all[role.Namespace] = append(all[role.Namespace], role.Rules...)
 		}

@@ -64,7 +64,7 @@ func (s *store) Delete(obj any) error {
 	if s.input.Names != nil {
 		return s.Replace(nil, "")
 	}
-	name := source.NameOf(obj.(source.Object))
+	name := model.NameOf(obj.(source.Object))
 	s.queue.push(s.patient, func(b *source.Batch) { s.input.Delete(b, name) })
 	return nil
 }

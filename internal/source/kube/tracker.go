@@ -155,21 +155,21 @@ func (s trackerStore[V]) Update(obj any) error {
 	v := s.convert(obj.(source.Object))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.set(source.NameOf(obj.(source.Object)), v)
+	s.set(model.NameOf(obj.(source.Object)), v)
 	return nil
 }
 
 func (s trackerStore[V]) Delete(obj any) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.set(source.NameOf(obj.(source.Object)), nil)
+	s.set(model.NameOf(obj.(source.Object)), nil)
 	return nil
 }
 
 func (s trackerStore[V]) Replace(list []any, version string) error {
 	listed := map[model.ObjectName]*V{}
 	for _, obj := range list {
-		listed[source.NameOf(obj.(source.Object))] = s.convert(obj.(source.Object))
+		listed[model.NameOf(obj.(source.Object))] = s.convert(obj.(source.Object))
 	}
 	defer s.UpdateResourceVersion(version)
 	s.mu.Lock()

@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
+	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/kube"
 )
@@ -48,7 +49,7 @@ func listed(t *testing.T, m *Mirror, namespace string, o metav1.ListOptions) str
 	var names []string
 	q := source.Query{Namespace: namespace, Labels: o.LabelSelector, Fields: o.FieldSelector}
 	if err := kube.ReaderOf(m.Client()).Each(t.Context(), source.PodKind, q, func(p source.Object) {
-		names = append(names, source.NameOf(p).String())
+		names = append(names, model.NameOf(p).String())
 	}); err != nil {
 		return "error " + string(apierrors.ReasonForError(err))
 	}

@@ -67,7 +67,7 @@ func (in *Input) list(ctx context.Context, client kube.API, k source.Kind, names
 		}
 		for _, u := range all.Items {
 			text, _ := u.MarshalJSON() // it came from JSON
-			in.Objects = append(in.Objects, NewObject(k.Group, k.Name, source.NameOf(&u), text))
+			in.Objects = append(in.Objects, NewObject(k.Group, k.Name, model.NameOf(&u), text))
 		}
 		break
 	}

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 
-	"minato/internal/source"
 	"minato/internal/source/kube"
+	"minato/internal/source/metallb"
 )
 
 const (
@@ -52,7 +52,7 @@ func (t *table) create(ctx context.Context, o object) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	u := &unstructured.Unstructured{}
-	u.SetAPIVersion(source.MetalLBVersion)
+	u.SetAPIVersion(metallb.Version)
 	u.SetKind(t.name)
 	u.SetName(o.Metadata.Name)
 	u.SetLabels(o.Metadata.Labels)

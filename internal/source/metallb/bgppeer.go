@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"cmp"
@@ -56,7 +56,7 @@ type peerConfig struct {
 
 func (o *BGPObject) setPeer(spec *peerSpec) error {
 	o.peer = peerConfig{secret: spec.PasswordSecret.Name, profile: spec.BFDProfile,
-		BGPPeer: model.BGPPeer{Name: o.name().Name, Object: o.object, OneFamily: spec.DisableMP, Session: model.BGPSession{
+		BGPPeer: model.BGPPeer{Name: o.Name().Name, Object: o.object, OneFamily: spec.DisableMP, Session: model.BGPSession{
 			Port: cmp.Or(spec.Port, bgpPort), Interface: spec.Interface, VRF: spec.VRF, Password: spec.Password,
 			MultiHop: spec.MultiHop, GracefulRestart: spec.Graceful, DualStack: spec.DualStack}}}
 	if spec.DisableMP {
@@ -152,7 +152,7 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 		o.notef("the hold time is 0s, so only BFD can notice that this peer or a node has failed; MetalLB up to v0.14.8 " +
 			"read this value as 90s, so set spec.holdTime to that or remove it")
 	case whole > maxBGPTimer:
-		o.notef("the hold time is shortened to 65535s, which is the longest that BGP allows")
+		o.notef("the hold time is ingress.Shortened to 65535s, which is the longest that BGP allows")
 	}
 	s := &o.peer.Session
 	s.Hold, s.ConnectRetry = min(whole, maxBGPTimer), connect
@@ -179,8 +179,8 @@ func (o *BGPObject) checkPassword(spec *peerSpec) error {
 		return fmt.Errorf("spec.password is longer than %d bytes", maxBGPPassword)
 	case secret.Namespace != "" && secret.Name == "":
 		o.notef("spec.passwordSecret has no effect, because it has no name")
-	case secret.Namespace != "" && secret.Namespace != o.name().Namespace:
-		o.notef("spec.passwordSecret.namespace has no effect: the Secret is read from namespace %s", o.name().Namespace)
+	case secret.Namespace != "" && secret.Namespace != o.Name().Namespace:
+		o.notef("spec.passwordSecret.namespace has no effect: the Secret is read from namespace %s", o.Name().Namespace)
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
 	interval := func(field string, set *uint32) time.Duration {
 		return time.Duration(number(field, set, 300, 10, 60_000)) * time.Millisecond
 	}
-	o.profile = model.BFDProfile{Name: o.name().Name, Passive: spec.Passive,
+	o.profile = model.BFDProfile{Name: o.Name().Name, Passive: spec.Passive,
 		Receive:    interval("spec.receiveInterval", spec.Receive),
 		Transmit:   interval("spec.transmitInterval", spec.Transmit),
 		Multiplier: uint8(number("spec.detectMultiplier", spec.Multiplier, 3, 2, 255)),

@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 // The notes about settings for BGP that are valid, but have no effect beside the other objects.
 
 // unserved notes a part of an object that has no effect.
-func (c *customPools) unserved(o *BGPObject, format string, v ...any) {
+func (c *Configuration) unserved(o *BGPObject, format string, v ...any) {
 	if o.line > 0 {
 		format = fmt.Sprintf("line %d: %s", o.line, format)
 	}
@@ -22,7 +22,7 @@ func (c *customPools) unserved(o *BGPObject, format string, v ...any) {
 }
 
 // notePeersOf notes the fields of an advertisement that its peers leave without effect.
-func (c *customPools) notePeersOf(o *BGPObject) {
+func (c *Configuration) notePeersOf(o *BGPObject) {
 	a := &o.advertisement
 	var internal, external bool
 	for i := range c.bgp.joined {
@@ -46,11 +46,11 @@ func (c *customPools) notePeersOf(o *BGPObject) {
 }
 
 // noteNoNode notes a peer that selects no node, if all nodes are known.
-func (c *customPools) noteNoNode(o *BGPObject, b *Batch) {
-	if len(o.peer.Nodes) == 0 || b.OneNode || len(b.Nodes.known) == 0 {
+func (c *Configuration) noteNoNode(o *BGPObject, b *Objects) {
+	if len(o.peer.Nodes) == 0 || b.OneNode || len(b.Nodes) == 0 {
 		return
 	}
-	for _, n := range b.Nodes.known {
+	for _, n := range b.Nodes {
 		if o.peer.Nodes.Match(n.Labels) {
 			return
 		}
@@ -59,7 +59,7 @@ func (c *customPools) noteNoNode(o *BGPObject, b *Batch) {
 }
 
 // noteMinimumTTL notes a minimum TTL that only directly connected peers use.
-func (c *customPools) noteMinimumTTL(o *BGPObject) {
+func (c *Configuration) noteMinimumTTL(o *BGPObject) {
 	var near, far bool
 	for _, p := range c.bgp.joined {
 		if p.BFD == &o.profile {
@@ -74,7 +74,7 @@ func (c *customPools) noteMinimumTTL(o *BGPObject) {
 }
 
 // addRoutes gives the pools their BGP advertisements, and notes what has no effect.
-func (c *customPools) addRoutes(routes []*BGPObject, pools []model.Pool, selects func(a *routeConfig, pool int) bool,
+func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selects func(a *routeConfig, pool int) bool,
 	nodes map[model.ObjectName]*model.Node) {
 	for _, o := range routes {
 		c.notePeersOf(o)
@@ -128,7 +128,7 @@ func tooWide(a *model.BGPAdvertisement, p *model.Pool) string {
 
 // conflict describes the first advertisement of a pool that gives a route of a another local preference or AS path. As
 // in MetalLB, advertisements that select Services are not compared.
-func (c *customPools) conflict(a *model.BGPAdvertisement, p *model.Pool,
+func (c *Configuration) conflict(a *model.BGPAdvertisement, p *model.Pool,
 	nodes map[model.ObjectName]*model.Node) string {
 	own := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, a.Nodes) })
 	for i := range p.BGP {
@@ -153,7 +153,7 @@ func (c *customPools) conflict(a *model.BGPAdvertisement, p *model.Pool,
 }
 
 // noteUnadvertised notes the addresses of a pool that no node announces, or that reach no peer.
-func (c *customPools) noteUnadvertised(p *model.Pool) {
+func (c *Configuration) noteUnadvertised(p *model.Pool) {
 	if len(p.BGP) == 0 {
 		if p.Object.Kind != "ConfigMap" && len(p.Advertisements) == 0 {
 			c.notef(p.Object, model.NotAdvertised, "no L2Advertisement or BGPAdvertisement selects this pool, so no node "+

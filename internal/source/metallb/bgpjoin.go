@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 	"minato/internal/model"
 )
 
-// customBGP joins the objects of the BGPKinds.
+// customBGP joins the objects of the kinds for BGP.
 type customBGP struct {
 	peers, advertisements, profiles, communities accepted[*BGPObject]
 
@@ -35,26 +35,17 @@ func newCustomBGP() customBGP {
 		profiles: accepted[*BGPObject]{}, communities: accepted[*BGPObject]{}}
 }
 
-// bgpState reports whether all BGPKinds were read, and whether they or the Secrets have changed since the last join.
-func (b *Batch) bgpState() (listed, changed bool) {
-	listed, changed = true, b.BGPSecrets.dirty()
-	for _, s := range []*Objects[*BGPObject]{&b.BGPPeers, &b.BGPAdvertisements, &b.BFDProfiles, &b.Communities} {
-		listed, changed = listed && s.listed, changed || s.dirty()
-	}
-	return listed, changed
-}
-
 // joinBGP finds the peers and the advertisements that are in force. The peers of the ConfigMap count only while there
 // is no BGPPeer: MetalLB ignores the ConfigMap since v0.13, so many clusters have a forgotten one.
-func (c *customPools) joinBGP(b *Batch, config *PoolConfig) {
-	aliases := c.aliases(c.bgp.communities.follow(c, b.Communities.all()))
+func (c *Configuration) joinBGP(b *Objects, config *PoolConfig) {
+	aliases := c.aliases(c.bgp.communities.follow(c, b.Communities))
 	advertisements := map[model.ObjectName]*BGPObject{}
-	for name, o := range b.BGPAdvertisements.all() {
+	for name, o := range b.BGPAdvertisements {
 		advertisements[name] = o.withCommunities(aliases)
 	}
 	c.bgp.routes = c.bgp.advertisements.follow(c, advertisements)
-	profiles := append(c.bgp.profiles.follow(c, b.BFDProfiles.all()), config.profiles...)
-	peers := c.bgp.peers.follow(c, b.BGPPeers.all())
+	profiles := append(c.bgp.profiles.follow(c, b.BFDProfiles), config.profiles...)
+	peers := c.bgp.peers.follow(c, b.BGPPeers)
 	if c.noteRefused(b) { // with a part of the configuration, a session could withdraw routes
 		peers = nil
 	}
@@ -79,7 +70,7 @@ func (c *customPools) joinBGP(b *Batch, config *PoolConfig) {
 }
 
 // joinPeers adds what the peers name. Those of the ConfigMap get a suffix if their name is taken.
-func (c *customPools) joinPeers(b *Batch, all []*BGPObject) {
+func (c *Configuration) joinPeers(b *Objects, all []*BGPObject) {
 	before := c.bgp.whole
 	c.bgp.joined, c.bgp.names, c.bgp.whole = nil, map[string]bool{}, map[string]model.BGPPeer{}
 	named, suffixes := make([]*BGPObject, len(all)), map[string]int{}
@@ -92,8 +83,8 @@ func (c *customPools) joinPeers(b *Batch, all []*BGPObject) {
 		c.bgp.names[named[i].peer.Name] = true
 	}
 	slices.SortStableFunc(named, byAge)
-	secrets := b.BGPSecrets.all()
-	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).namesSecret)
+	secrets := b.BGPSecrets
+	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).NamesSecret)
 	for _, o := range named {
 		if lack := cmp.Or(c.addPassword(&o.peer, secrets, b), c.addProfile(&o.peer)); lack != "" {
 			last, known := before[o.peer.Name]
@@ -105,7 +96,7 @@ func (c *customPools) joinPeers(b *Batch, all []*BGPObject) {
 			o.peer.BGPPeer = last
 		}
 		c.noteNoNode(o, b)
-		if c.bgp.whole[o.peer.Name] = o.peer.BGPPeer; c.leaveOutDuplicates(o, b.Nodes.known) {
+		if c.bgp.whole[o.peer.Name] = o.peer.BGPPeer; c.leaveOutDuplicates(o, b.Nodes) {
 			c.bgp.joined = append(c.bgp.joined, o.peer.BGPPeer)
 		}
 	}
@@ -115,7 +106,7 @@ func (c *customPools) joinPeers(b *Batch, all []*BGPObject) {
 func byAge(a, b *BGPObject) int { return a.created.Compare(b.created) }
 
 // aliases returns the aliases of all Community objects. The older object keeps an alias that two define.
-func (c *customPools) aliases(all []*BGPObject) map[string]community {
+func (c *Configuration) aliases(all []*BGPObject) map[string]community {
 	slices.SortStableFunc(all, byAge)
 	aliases := map[string]community{}
 	for _, o := range all {
@@ -137,23 +128,17 @@ func (c *customPools) aliases(all []*BGPObject) map[string]community {
 	return aliases
 }
 
-// noteRefused reports whether the account may not read one of the BGPKinds.
-func (c *customPools) noteRefused(b *Batch) bool {
-	var refused []string
-	for _, k := range BGPKinds() {
-		if k.Objects(b).refused {
-			refused = append(refused, k.Resource)
-		}
-	}
-	if len(refused) > 0 {
+// noteRefused reports whether the account may not read one of the kinds for BGP.
+func (c *Configuration) noteRefused(b *Objects) bool {
+	if len(b.Refused) > 0 {
 		c.notef(model.ConfigObject{}, model.NotServed, "BGPPeers have no effect, because the account may not read %s; "+
-			"install the manifests of this release", strings.Join(refused, ", "))
+			"install the manifests of this release", strings.Join(b.Refused, ", "))
 	}
-	return len(refused) > 0
+	return len(b.Refused) > 0
 }
 
 // addPassword gives a peer the password of the Secret that it names, if any. It returns what is lacking for that.
-func (c *customPools) addPassword(p *peerConfig, all map[model.ObjectName]BGPSecret, b *Batch) string {
+func (c *Configuration) addPassword(p *peerConfig, all map[model.ObjectName]BGPSecret, b *Objects) string {
 	name := model.ObjectName{Namespace: c.namespace, Name: p.secret}
 	s, exists := all[name]
 	switch {
@@ -161,7 +146,7 @@ func (c *customPools) addPassword(p *peerConfig, all map[model.ObjectName]BGPSec
 		return ""
 	case b.AssumeBGPSecrets:
 		s.password = "unknown"
-	case b.BGPSecrets.refused:
+	case b.SecretsRefused:
 		return fmt.Sprintf("the account may not read the Secret %s; bind the ClusterRole minato-pool-namespace to it "+
 			"with a RoleBinding in that namespace", name)
 	case !exists:
@@ -178,7 +163,7 @@ func (c *customPools) addPassword(p *peerConfig, all map[model.ObjectName]BGPSec
 }
 
 // addProfile gives a peer the BFDProfile that it names, if any. It returns what is lacking for that.
-func (c *customPools) addProfile(p *peerConfig) string {
+func (c *Configuration) addProfile(p *peerConfig) string {
 	if p.profile == "" {
 		return ""
 	}
@@ -193,7 +178,7 @@ func (c *customPools) addProfile(p *peerConfig) string {
 
 // leaveOutDuplicates takes those nodes from a peer that have the same connection because of an older one, since a
 // router closes one of two such connections. It returns false if the peer is of no use then.
-func (c *customPools) leaveOutDuplicates(o *BGPObject, nodes map[model.ObjectName]*model.Node) bool {
+func (c *Configuration) leaveOutDuplicates(o *BGPObject, nodes map[model.ObjectName]*model.Node) bool {
 	p, same := &o.peer, []string(nil)
 	own := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, p.Nodes) })
 	for i := range c.bgp.joined {

@@ -1,7 +1,14 @@
-package source
+// Package ingress converts one Ingress into a model.Ingress. Its functions are pure. Package source joins the result
+// with its class and its Secrets, and package source/nginx reads the annotations of ingress-nginx.
+//
+//	ingress.go     converts the spec, and applies the annotations
+//	annotation.go  what the annotations of other controllers ask for
+//	closed.go      the Ingresses that stand in for one that is set aside
+package ingress
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -17,18 +24,18 @@ import (
 	"minato/internal/text/plural"
 )
 
-// IngressController is spec.controller of the IngressClasses whose Ingresses minato serves.
-const IngressController = "minato.io/ingress"
+// Controller is spec.controller of the IngressClasses whose Ingresses minato serves.
+const Controller = "minato.io/ingress"
 
-// annotationClass names the class of an Ingress from before IngressClasses. Where it is there, it counts.
-const annotationClass = "kubernetes.io/ingress.class"
+// ClassAnnotation names the class of an Ingress from before IngressClasses. Where it is there, it counts.
+const ClassAnnotation = "kubernetes.io/ingress.class"
 
-// Ingress converts an API object. It is pure and never fails: what cannot be used is left out, and a Finding says so.
+// Read converts an API object. It is pure and never fails: what cannot be used is left out, and a Finding says so.
 // Served and the certificates are not known to the object alone and stay empty.
-func Ingress(o *networkingv1.Ingress) *model.Ingress {
-	var w warnings
+func Read(o *networkingv1.Ingress) *model.Ingress {
+	var w model.Warnings
 	out := &model.Ingress{
-		Name: NameOf(o), UID: string(o.UID),
+		Name: model.NameOf(o), UID: string(o.UID),
 		Created: o.CreationTimestamp.Time, Class: ClassOf(o),
 	}
 	if field := ptr.Deref(o.Spec.IngressClassName, ""); field != out.Class {
@@ -53,25 +60,25 @@ func Ingress(o *networkingv1.Ingress) *model.Ingress {
 		}
 	}
 	out.Written = &model.WrittenIngress{Annotations: maps.Clone(o.Annotations), Rules: out.Rules, TLS: out.TLS,
-		Findings: w.all()}
+		Findings: w.All()}
 	delete(out.Written.Annotations, corev1.LastAppliedConfigAnnotation)
 	annotations(out, nil, &w)
 	return out
 }
 
-// readAgain reads the annotations of an Ingress as the controller of its class does.
-func readAgain(i *model.Ingress, class *nginx.Global) {
+// ReadAgain reads the annotations of an Ingress as the controller of its class does.
+func ReadAgain(i *model.Ingress, class *nginx.Global) {
 	if i.Written == nil {
 		return
 	}
-	var w warnings
-	w.add(i.Written.Findings...)
+	var w model.Warnings
+	w.Add(i.Written.Findings...)
 	annotations(i, class, &w)
 }
 
 // ClassOf returns the class that an Ingress names; empty if it has none.
 func ClassOf(o *networkingv1.Ingress) string {
-	if c := o.Annotations[annotationClass]; c != "" {
+	if c := o.Annotations[ClassAnnotation]; c != "" {
 		return c
 	}
 	return ptr.Deref(o.Spec.IngressClassName, "")
@@ -85,7 +92,7 @@ func lower(hosts []string) []string {
 	return out
 }
 
-func rule(r *networkingv1.IngressRule, w *warnings) model.IngressRule {
+func rule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
 	out := model.IngressRule{Host: strings.ToLower(r.Host)}
 	if r.HTTP == nil {
 		return out
@@ -104,17 +111,17 @@ func rule(r *networkingv1.IngressRule, w *warnings) model.IngressRule {
 	return out
 }
 
-func backend(b *networkingv1.IngressBackend, where string, w *warnings) model.IngressBackend {
+func backend(b *networkingv1.IngressBackend, where string, w *model.Warnings) model.IngressBackend {
 	if b.Service == nil {
-		w.add(model.BackendInvalid.Findingf("%s: its backend is not a Service: name a Service, because "+
+		w.Add(model.BackendInvalid.Findingf("%s: its backend is not a Service: name a Service, because "+
 			"nothing else can be reached", where))
 		return model.IngressBackend{}
 	}
 	out := model.IngressBackend{Service: b.Service.Name, PortName: b.Service.Port.Name}
 	if out.PortName == "" {
 		var ok bool
-		if out.Port, ok = parsePort(b.Service.Port.Number); !ok {
-			w.addf("%s: port %d of Service %s is not a port", where, b.Service.Port.Number, b.Service.Name)
+		if out.Port, ok = model.PortNumber(b.Service.Port.Number); !ok {
+			w.Addf("%s: port %d of Service %s is not a port", where, b.Service.Port.Number, b.Service.Name)
 			return model.IngressBackend{}
 		}
 	}
@@ -123,7 +130,7 @@ func backend(b *networkingv1.IngressBackend, where string, w *warnings) model.In
 
 // annotations reads those of ingress-nginx, and reports the others: an Ingress that was made for another controller
 // must not behave differently in silence.
-func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
+func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
 	all := withUsualPrefix(out.Written.Annotations, class)
 	n := nginx.ReadFor(class, out.Name.Namespace, all)
 	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
@@ -131,7 +138,7 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 	out.Protection = model.Protection{Annotations: n.Closed, Hosts: n.ClosesHosts}
 	out.HeaderMap, out.Passthrough = n.HeaderMap, n.Passthrough
 	addAliases(out, n.Aliases, n.WWW)
-	w.add(n.Findings...)
+	w.Add(n.Findings...)
 	out.Server, out.Overrides = serverSettings(all), overrides(all)
 	out.Server.Snippet = n.Server
 	n.Read[enableGlobalAuth] = out.Overrides.NoGlobalAuth
@@ -146,14 +153,14 @@ func annotations(out *model.Ingress, class *nginx.Global, w *warnings) {
 		}
 	}
 	if len(unsupported) > 0 {
-		w.add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
-			shortened(unsupported)))
+		w.Add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
+			Shortened(unsupported)))
 	}
 	if slices.Sort(useless); len(useless) > 0 {
-		w.add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", shortened(useless)))
+		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", Shortened(useless)))
 	}
 	out.Protection.Annotations = fewReasons(out.Protection.Annotations)
-	out.Findings = w.all()
+	out.Findings = w.All()
 }
 
 const enableGlobalAuth = nginx.Prefix + "enable-global-auth"
@@ -176,7 +183,10 @@ func overrides(all map[string]string) model.Overrides {
 		SatisfyAny: strings.Trim(all[nginx.Prefix+"satisfy"], " \t\r") == "any"}
 }
 
-func shortened(names []string) string { return strings.Join(plural.Few(names, maxWarnings), ", ") }
+// Shortened joins the first few names.
+func Shortened(names []string) string {
+	return strings.Join(plural.Few(names, model.MaxWarnings), ", ")
+}
 
 // addAliases adds rules for other names of the hosts. With www, requests for the host with "www." are redirected to the
 // one without it, or the reverse.
@@ -209,4 +219,29 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 			}
 		}
 	}
+}
+
+// withUsualPrefix returns the annotations as a controller with another prefix reads them. It ignores the usual one.
+func withUsualPrefix(all map[string]string, class *nginx.Global) map[string]string {
+	if class == nil || class.Flags.AnnotationsPrefix == "" || class.Flags.AnnotationsPrefix == nginx.Prefix {
+		return all
+	}
+	out := maps.Clone(all)
+	maps.DeleteFunc(out, func(key, _ string) bool { return strings.HasPrefix(key, nginx.Prefix) })
+	for key, value := range all {
+		if name, ok := strings.CutPrefix(key, class.Flags.AnnotationsPrefix); ok {
+			delete(out, key)
+			out[nginx.Prefix+name] = value
+		}
+	}
+	return out
+}
+
+// fewReasons shortens the reasons for closing an Ingress, because each of its routes repeats them.
+func fewReasons(all []string) []string {
+	all = plural.Few(all, model.MaxWarnings)
+	for i, reason := range all {
+		all[i] = fmt.Sprintf("%.500s", reason)
+	}
+	return all
 }

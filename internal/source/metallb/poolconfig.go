@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"errors"
@@ -31,8 +31,8 @@ type PoolConfig struct {
 	// Faults are the errors in the parts for BGP. Unlike Err, they leave the pools and the other entries usable.
 	Faults []string
 
-	name                    model.ObjectName // of the ConfigMap
-	uid                     string
+	Name                    model.ObjectName // of the ConfigMap
+	UID                     string
 	peers, profiles, routes []*BGPObject
 }
 
@@ -43,7 +43,7 @@ func (c *PoolConfig) replaces(valid *PoolConfig) bool {
 }
 
 func (c *PoolConfig) object() model.ConfigObject {
-	return model.ConfigObject{APIVersion: "v1", Kind: "ConfigMap", Name: c.name, UID: c.uid}
+	return model.ConfigObject{APIVersion: "v1", Kind: "ConfigMap", Name: c.Name, UID: c.UID}
 }
 
 // poolsOfConfigMap reads MetalLB's ConfigMap. It is pure.
@@ -51,13 +51,13 @@ func poolsOfConfigMap(o *corev1.ConfigMap) *PoolConfig {
 	text, ok := o.Data[poolConfigKey]
 	if !ok {
 		found := slices.Sorted(maps.Keys(o.Data))
-		return &PoolConfig{name: NameOf(o), uid: string(o.UID),
+		return &PoolConfig{Name: model.NameOf(o), UID: string(o.UID),
 			Err: fmt.Errorf("there is no key %q, only %q", poolConfigKey, found)}
 	}
-	p := poolParser{config: &PoolConfig{name: NameOf(o), uid: string(o.UID)}, created: o.CreationTimestamp.UTC(),
+	p := poolParser{config: &PoolConfig{Name: model.NameOf(o), UID: string(o.UID)}, created: o.CreationTimestamp.UTC(),
 		bgp: bgpSections{advertisements: map[string]*yaml.Node{}}}
 	if err := p.parse(text); err != nil {
-		return &PoolConfig{name: NameOf(o), uid: string(o.UID), Err: err}
+		return &PoolConfig{Name: model.NameOf(o), UID: string(o.UID), Err: err}
 	}
 	return p.config
 }
@@ -187,4 +187,27 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 	}
 	pool.Ranges = append(pool.Ranges, r)
 	return nil
+}
+
+// PoolsIn returns a pure function that converts the ConfigMap PoolConfigName of a namespace; ok is false for any other.
+func PoolsIn(namespace string) func(*corev1.ConfigMap) (c *PoolConfig, ok bool) {
+	return func(o *corev1.ConfigMap) (*PoolConfig, bool) {
+		if o.Namespace != namespace || o.Name != PoolConfigName {
+			return nil, false
+		}
+		return poolsOfConfigMap(o), true
+	}
+}
+
+// replaced returns the pools for a time in which others take their place. Without them, a Service would lose its
+// address if its new pool is not the first one that is created.
+func (c *PoolConfig) replaced() (pools []model.Pool) {
+	if c == nil {
+		return nil
+	}
+	for _, p := range c.Pools {
+		p.Replaced = true
+		pools = append(pools, p)
+	}
+	return pools
 }

@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"cmp"
@@ -10,11 +10,12 @@ import (
 	"minato/internal/model"
 )
 
-// customPools joins MetalLB's custom resources.
-type customPools struct {
+// Configuration joins MetalLB's custom resources.
+type Configuration struct {
 	pools          accepted[*PoolObject]
 	advertisements accepted[*AdvertisementObject]
 	bgp            customBGP
+	newest, valid  *PoolConfig // the ConfigMap, and its last version without an error; each may be nil
 
 	objects []model.ConfigObject
 	joined  []model.Pool // in the order in which Services get their addresses
@@ -37,7 +38,7 @@ type accepted[T interface {
 }] map[model.ObjectName]T
 
 // follow returns the accepted version of all objects, in the order of their names. It passes over other namespaces.
-func (a accepted[T]) follow(c *customPools, all map[model.ObjectName]T) (valid []T) {
+func (a accepted[T]) follow(c *Configuration, all map[model.ObjectName]T) (valid []T) {
 	maps.DeleteFunc(a, func(n model.ObjectName, _ T) bool { _, exists := all[n]; return !exists })
 	limit := len(c.ignored) + maxIgnored
 	for _, n := range slices.SortedFunc(maps.Keys(all), model.ObjectName.Compare) {
@@ -61,10 +62,10 @@ func (a accepted[T]) follow(c *customPools, all map[model.ObjectName]T) (valid [
 	return valid
 }
 
-func (c *customPools) notef(o model.ConfigObject, reason, format string, v ...any) {
+func (c *Configuration) notef(o model.ConfigObject, reason, format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if o.Kind == "ConfigMap" {
-		if c.configNotes++; c.configNotes > maxWarnings {
+		if c.configNotes++; c.configNotes > model.MaxWarnings {
 			return
 		}
 		text = configKeys.Replace(text)
@@ -73,12 +74,12 @@ func (c *customPools) notef(o model.ConfigObject, reason, format string, v ...an
 }
 
 // join makes the pools and the peers of the present objects. config is the ConfigMap in force.
-func (c *customPools) join(b *Batch, config *PoolConfig) {
+func (c *Configuration) join(b *Objects, config *PoolConfig) {
 	c.objects, c.joined, c.notes, c.ignored, c.configNotes = nil, nil, nil, nil, 0
-	c.namespace = b.LoadBalancing.Namespace()
-	pools := c.pools.follow(c, b.AddressPools.all())
+	c.namespace = b.Namespace
+	pools := c.pools.follow(c, b.AddressPools)
 	c.poolsHere, c.poolsElsewhere = len(c.objects) > 0, len(c.ignored) > 0
-	advertisements := c.advertisements.follow(c, b.Advertisements.all())
+	advertisements := c.advertisements.follow(c, b.Advertisements)
 	c.problem = problemIn(c.notes)
 	// Of two pools with the same address, the older one keeps it.
 	slices.SortStableFunc(pools, func(a, b *PoolObject) int { return a.created.Compare(b.created) })
@@ -93,7 +94,7 @@ func (c *customPools) join(b *Batch, config *PoolConfig) {
 	for _, o := range pools {
 		p := o.pool
 		p.Ranges = ranges[o]
-		p.Namespaces = o.selectedNamespaces(b.Namespaces.known)
+		p.Namespaces = o.selectedNamespaces(b.Namespaces)
 		for _, a := range advertisements {
 			if a.selects(o) {
 				p.Advertisements = append(p.Advertisements, a.advertisement)
@@ -102,18 +103,18 @@ func (c *customPools) join(b *Batch, config *PoolConfig) {
 		c.joined = append(c.joined, p)
 	}
 	c.joinBGP(b, config)
-	c.addRoutes(c.bgp.routes, c.joined, func(a *routeConfig, i int) bool { return a.selects(pools[i]) }, b.Nodes.known)
+	c.addRoutes(c.bgp.routes, c.joined, func(a *routeConfig, i int) bool { return a.selects(pools[i]) }, b.Nodes)
 	// The pools of the ConfigMap have their advertisements already, so this is only for the notes.
 	copies := slices.Clone(config.Pools)
 	for i := range copies {
 		copies[i].BGP = nil
 	}
 	c.addRoutes(config.routes, copies, func(a *routeConfig, i int) bool { return a.pools[0] == copies[i].Name },
-		b.Nodes.known)
+		b.Nodes)
 }
 
 // noteIgnored adds a note about each object in another namespace.
-func (c *customPools) noteIgnored(l *model.LoadBalancing) {
+func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
 	l.PoolsElsewhere, l.Objects, l.Notes = c.poolsElsewhere, slices.Concat(l.Objects, c.ignored), slices.Clip(l.Notes)
 	for _, o := range c.ignored {
 		l.Notes = append(l.Notes, model.ConfigNote{Object: o, Reason: model.NotServed,
@@ -122,8 +123,8 @@ func (c *customPools) noteIgnored(l *model.LoadBalancing) {
 	}
 }
 
-// nodeLabels returns the keys of the labels by which advertisements and peers select nodes.
-func (c *customPools) nodeLabels() map[string]bool {
+// NodeLabels returns the keys of the labels by which advertisements and peers select nodes.
+func (c *Configuration) NodeLabels() map[string]bool {
 	selectors := slices.Clone(c.bgp.labels)
 	for _, o := range c.advertisements {
 		selectors = append(selectors, o.advertisement.Nodes...)
@@ -139,7 +140,7 @@ func (c *customPools) nodeLabels() map[string]bool {
 }
 
 // disjoint returns the ranges of a pool that overlap neither with each other nor with those of older pools.
-func (c *customPools) disjoint(p *PoolObject, older []*PoolObject,
+func (c *Configuration) disjoint(p *PoolObject, older []*PoolObject,
 	ranges map[*PoolObject][]model.AddrRange) (out []model.AddrRange) {
 	for _, r := range p.pool.Ranges {
 		with := ""
@@ -161,14 +162,10 @@ func (c *customPools) disjoint(p *PoolObject, older []*PoolObject,
 }
 
 // selectedNamespaces returns the namespaces that the pool serves; nil if it serves all.
-func (o *PoolObject) selectedNamespaces(all map[model.ObjectName]Namespace) []string {
+func (o *PoolObject) selectedNamespaces(matching func(model.Selectors) []string) []string {
 	selected := slices.Clone(o.pool.Namespaces)
 	if len(o.namespaces) > 0 {
-		for _, n := range all {
-			if o.namespaces.Match(n.Labels) {
-				selected = append(selected, n.Name)
-			}
-		}
+		selected = append(selected, matching(o.namespaces)...)
 	}
 	slices.Sort(selected)
 	return slices.Compact(selected)

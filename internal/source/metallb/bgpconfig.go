@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"cmp"
@@ -229,7 +229,7 @@ func countNodes(n *yaml.Node, limit int) int {
 }
 
 func (p *poolParser) fault(err error) {
-	if len(p.config.Faults) < maxWarnings {
+	if len(p.config.Faults) < model.MaxWarnings {
 		p.config.Faults = append(p.config.Faults, err.Error())
 	}
 }

@@ -1,4 +1,4 @@
-package source
+package ingress
 
 import (
 	"path"
@@ -69,7 +69,7 @@ func demanded(key, value string) (kind demandKind, foreign bool) {
 	}
 	foreign = controllerDomain.MatchString(domain)
 	for _, d := range demands {
-		if d.only && !foreign || !matchesAny(d.names, name) {
+		if d.only && !foreign || !MatchesAny(d.names, name) {
 			continue
 		}
 		if isOff(value) && (!d.named || value == "") || d.open != nil && d.open(value) {
@@ -80,7 +80,8 @@ func demanded(key, value string) (kind demandKind, foreign bool) {
 	return demandNothing, foreign
 }
 
-func matchesAny(patterns, name string) bool {
+// MatchesAny reports whether a name matches one of the patterns, which are separated by spaces.
+func MatchesAny(patterns, name string) bool {
 	for p := range strings.FieldsSeq(patterns) {
 		if ok, err := path.Match(p, name); ok && err == nil {
 			return true
@@ -163,10 +164,21 @@ func ignoredByNginx(annotations map[string]string, known map[string]bool, class 
 		domain, name, _ := strings.Cut(key, "/")
 		kind, _ := demanded(key, value)
 		mayBeRead := domain+"/" == nginx.Prefix || !usual && !vendorDomain.MatchString(domain)
-		if known[key] || kind == demandNothing || mayBeRead && (kind == demandCanary || matchesAny(nginxProtects, name)) {
+		if known[key] || kind == demandNothing || mayBeRead && (kind == demandCanary || MatchesAny(nginxProtects, name)) {
 			continue
 		}
 		known[key], ignored = true, append(ignored, key)
 	}
 	return ignored
+}
+
+// Protects reports whether an annotation asks some controller to keep requests out.
+func Protects(key, value string) bool {
+	kind, _ := demanded(key, value)
+	return kind == demandPaths || kind == demandHosts
+}
+
+// CountAliases returns the number of names in the annotation server-alias, without reading them.
+func CountAliases(annotations map[string]string) int {
+	return len(list(annotations[nginx.Prefix+"server-alias"]))
 }

@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"cmp"
@@ -15,12 +15,12 @@ import (
 	"minato/internal/model"
 )
 
-// MetalLBVersion is the API group and version of MetalLB's custom resources. Only those in the namespace of the pools
+// Version is the API group and version of MetalLB's custom resources. Only those in the namespace of the pools
 // count, because whoever may write there may give away every address of the nodes' network.
-const MetalLBVersion = MetalLBGroup + "/v1beta1"
+const Version = Group + "/v1beta1"
 
-// MetalLBGroup is the API group of MetalLBVersion.
-const MetalLBGroup = "metallb.io"
+// Group is the API group of Version.
+const Group = "metallb.io"
 
 // IPAddressPool is MetalLB's custom resource for a pool.
 type IPAddressPool struct {
@@ -139,28 +139,24 @@ func Advertisement(o *L2Advertisement) *AdvertisementObject {
 	return out
 }
 
-// readAddressPool is AddressPool for an object without a Go type. One that does not fit the type is invalid.
-func readAddressPool(u *unstructured.Unstructured) (_ *PoolObject, misfit error) {
+// ReadAddressPool is AddressPool for an object without a Go type. One that does not fit the type is invalid.
+func ReadAddressPool(u *unstructured.Unstructured) (_ *PoolObject, misfit error) {
 	var o IPAddressPool
 	unknown, err := decodeCustom(u.Object, &o)
 	if err != nil {
-		return &PoolObject{pool: model.Pool{Name: u.GetName(), Object: objectOf(u)}, err: err}, err
+		return InvalidPool(objectOf(u), err), err
 	}
 	return AddressPool(&o), errors.Join(unknown...)
 }
 
-// readAdvertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
-func readAdvertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, misfit error) {
+// ReadAdvertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
+func ReadAdvertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, misfit error) {
 	var o L2Advertisement
 	unknown, err := decodeCustom(u.Object, &o)
 	if err != nil {
-		return &AdvertisementObject{object: objectOf(u), err: err}, err
+		return InvalidAdvertisement(objectOf(u), err), err
 	}
 	return Advertisement(&o), errors.Join(unknown...)
-}
-
-func configObject(kind string, o metav1.Object) model.ConfigObject {
-	return model.ConfigObject{APIVersion: apiVersion(kind), Kind: kind, Name: NameOf(o), UID: string(o.GetUID())}
 }
 
 // selectors converts the label selectors of a field.
@@ -182,3 +178,34 @@ func selectors(field string, all []metav1.LabelSelector) (out model.Selectors, e
 	}
 	return out, nil
 }
+
+// Versions returns the versions of a kind that minato reads, the newest first.
+func Versions(kind string) []string {
+	if kind == "BGPPeer" {
+		return []string{"v1beta2", "v1beta1"}
+	}
+	return []string{"v1beta1"}
+}
+
+func configObject(kind string, o metav1.Object) model.ConfigObject {
+	return model.ConfigObject{APIVersion: Group + "/" + Versions(kind)[0], Kind: kind, Name: model.NameOf(o),
+		UID: string(o.GetUID())}
+}
+
+func objectOf(u *unstructured.Unstructured) model.ConfigObject { return configObject(u.GetKind(), u) }
+
+// InvalidPool stands for an IPAddressPool that cannot be read.
+func InvalidPool(o model.ConfigObject, err error) *PoolObject {
+	return &PoolObject{pool: model.Pool{Name: o.Name.Name, Object: o}, err: err}
+}
+
+// InvalidAdvertisement stands for an L2Advertisement that cannot be read.
+func InvalidAdvertisement(o model.ConfigObject, err error) *AdvertisementObject {
+	return &AdvertisementObject{object: o, err: err}
+}
+
+// Name returns the name of the IPAddressPool.
+func (o *PoolObject) Name() model.ObjectName { return o.pool.Object.Name }
+
+// Name returns the name of the L2Advertisement.
+func (o *AdvertisementObject) Name() model.ObjectName { return o.object.Name }

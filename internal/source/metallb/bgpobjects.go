@@ -1,4 +1,4 @@
-package source
+package metallb
 
 import (
 	"bytes"
@@ -14,13 +14,13 @@ import (
 	"minato/internal/model"
 )
 
-// BGPObject is an object of one of the BGPKinds on its own: without the objects that it names.
+// BGPObject is an object of one of the kinds for BGP on its own: without the objects that it names.
 type BGPObject struct {
 	object   model.ConfigObject
 	created  time.Time
 	line     int // in the ConfigMap, if it is an entry of that
 	err      error
-	misfit   error    // the fields that are unknown or have the wrong type
+	Misfit   error    // the fields that are unknown or have the wrong type
 	unserved []string // about the fields without effect
 
 	// The kind decides which of these is set.
@@ -31,17 +31,22 @@ type BGPObject struct {
 }
 
 func (o *BGPObject) config() (model.ConfigObject, error) { return o.object, o.err }
-func (o *BGPObject) name() model.ObjectName              { return o.object.Name }
 
-// namesSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be read.
-func (o *BGPObject) namesSecret() bool { return o.peer.secret != "" }
+// InvalidBGP stands for an object that cannot be read.
+func InvalidBGP(o model.ConfigObject, err error) *BGPObject { return &BGPObject{object: o, err: err} }
+
+// Name returns the name of the object.
+func (o *BGPObject) Name() model.ObjectName { return o.object.Name }
+
+// NamesSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be read.
+func (o *BGPObject) NamesSecret() bool { return o.peer.secret != "" }
 
 func (o *BGPObject) notef(format string, v ...any) {
 	o.unserved = append(o.unserved, fmt.Sprintf(format, v...))
 }
 
-// ReadBGP converts an object of one of the BGPKinds. It is pure. The fields of a BGPPeer in v1beta1 are a subset of
-// those in v1beta2.
+// ReadBGP converts an object of one of the kinds for BGP. It is pure. The fields of a BGPPeer in v1beta1 are a subset
+// of those in v1beta2.
 func ReadBGP(u *unstructured.Unstructured) *BGPObject {
 	o := &BGPObject{object: objectOf(u), created: u.GetCreationTimestamp().UTC()}
 	switch u.GetKind() {
@@ -64,10 +69,10 @@ func readSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) er
 		Spec S `json:"spec"`
 	}
 	unknown, err := decodeCustom(map[string]any{"spec": u.Object["spec"]}, &typed)
-	if o.misfit, o.err = errors.Join(append(unknown, err)...), err; err != nil {
+	if o.Misfit, o.err = errors.Join(append(unknown, err)...), err; err != nil {
 		return
 	}
-	for _, e := range unknown[:min(len(unknown), maxWarnings)] {
+	for _, e := range unknown[:min(len(unknown), model.MaxWarnings)] {
 		o.notef("the %.200s has no effect", e)
 	}
 	o.err = set(&typed.Spec)
@@ -107,7 +112,7 @@ func typeInWords(kind string) string {
 
 // BGPSecret is a Secret of type kubernetes.io/basic-auth, from which a BGPPeer may take its password.
 type BGPSecret struct {
-	name     model.ObjectName
+	Name     model.ObjectName
 	password model.Password
 	found    bool // the Secret has the key
 }
@@ -117,5 +122,5 @@ func BGPSecretOf(o *corev1.Secret) (s BGPSecret, ok bool) {
 	password, found := o.Data[corev1.BasicAuthPasswordKey]
 	password = bytes.TrimRight(password, "\r\n") // from `echo` or an editor; FRR drops it too
 	password = password[:min(len(password), maxBGPPassword+1)]
-	return BGPSecret{NameOf(o), model.Password(password), found}, o.Type == corev1.SecretTypeBasicAuth
+	return BGPSecret{model.NameOf(o), model.Password(password), found}, o.Type == corev1.SecretTypeBasicAuth
 }

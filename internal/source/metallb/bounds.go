@@ -1,0 +1,13 @@
+package metallb
+
+const (
+	maxPoolRanges = 5_000 // of an IPAddressPool, or of MetalLB's ConfigMap
+
+	maxCommunities      = 200   // of a BGPAdvertisement, so that a route fits into one BGP message
+	maxDerivedSelectors = 1_000 // of a BGPPeer, after the nodes of its duplicates were taken from it
+
+	// The sizes of the parts for BGP in MetalLB's ConfigMap, in keys and values. What an alias stands for counts again.
+	maxBGPConfig = 100_000
+	maxBGPEntry  = 5_000
+	minBGPEntry  = 50 // a smaller entry counts as this
+)
