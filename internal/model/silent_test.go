@@ -9,8 +9,9 @@ import (
 
 func TestSilentNodesAreThoseThatAnAgentNoLongerHears(t *testing.T) {
 	peers := func(here PeerState) []Peer {
-		return []Peer{{"cut", PeerCutOff, nil}, {"dead", PeerSilent, nil}, {"here", here, nil}, {"late", PeerSilent, nil},
-			{"new", PeerNew, nil}, {"without agent", PeerStopped, nil}}
+		return []Peer{{NodeName: "cut", State: PeerCutOff}, {NodeName: "dead", State: PeerSilent},
+			{NodeName: "here", State: here}, {NodeName: "late", State: PeerSilent},
+			{NodeName: "new", State: PeerNew}, {NodeName: "without agent", State: PeerStopped}}
 	}
 	if got := SilentNodes("here", peers(PeerFit)); !slices.Equal(got, []string{"dead", "late"}) {
 		t.Errorf("silent are %v", got)

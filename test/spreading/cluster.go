@@ -139,7 +139,7 @@ func (c *Cluster) ScaleAndUpdate(t *testing.T) {
 
 // ExpectShares checks the shares of 1, 1 and 4 pods, and that each can send a large page through a smaller MTU.
 func (c *Cluster) ExpectShares(t *testing.T) {
-	c.kubectl(t, "delete pods --selector=app=web --grace-period=1")
+	c.kubectl(t, "delete pods --selector=app=web --force") // a kubelet may not shorten a grace period
 	c.Scale(t, 1, 1, 4)
 	c.AwaitPods(t, 6)
 	for _, client := range c.Clients {

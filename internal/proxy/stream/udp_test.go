@@ -31,7 +31,10 @@ func startUDP(t *testing.T, settings model.StreamSettings) *udpWorld {
 	w := &udpWorld{t: t, ns: netnstest.Namespace(t, "proxy"), class: &model.Controller{Class: "nginx",
 		StreamSettings: settings, Streams: []model.Stream{{Protocol: model.UDP, Port: 53, Service: dns, PortName: "dns"},
 			{Protocol: model.UDP, Port: 54, Service: dns, PortName: "dns"}}}}
-	w.Server = New(Config{Budget: connlimit.For(1<<20, 1<<30, slog.Default()).Budget, Dial: w.ns.DialContext,
+	dial := func(ctx context.Context, _ model.ServiceName, to model.BackendKey) (net.Conn, error) {
+		return w.ns.DialContext(ctx, to.Protocol.String(), to.Backend.String())
+	}
+	w.Server = New(Config{Budget: connlimit.For(1<<20, 1<<30, slog.Default()).Budget, Dial: dial,
 		Netns: w.ns, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Connect: netnstest.Wait,
 		Target: func(s *route.Stream) uint16 { return s.Port }, OnChange: func() {}, Log: slog.New(slog.DiscardHandler),
 		Admit: func(_ *model.Controller, peer netip.Addr, _ net.Conn) bool { return peer.String() != "127.0.0.9" }})
