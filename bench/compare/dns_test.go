@@ -26,16 +26,21 @@ var dnsSize = size{10000, 2}
 // TestDNS prints how much processor time one question costs. Each server has one processor, and dnsperf the other one.
 func TestDNS(t *testing.T) {
 	needPrograms(t)
-	w, api := newWorld(t), dnsSize.api()
-	w.serveUpstream(t)
+	api, all := dnsSize.api(), append(dnsServers(), nsd())
+	for _, file := range otherBuilds() {
+		all = append(all, all[0].builtAs(file))
+	}
 	files := map[string]string{}
 	for kind, questions := range questions() {
 		files[kind] = write(t.TempDir(), "questions", strings.Join(questions, "\n"))
 	}
-	servers := map[string]*running{}
+	servers, worlds := map[string]*running{}, map[string]*world{}
 	var peers []peer
-	for _, p := range append(dnsServers(), nsd()) {
+	for _, p := range all {
 		if p.wanted() {
+			w := newWorld(t)
+			w.serveUpstream(t)
+			worlds[p.name] = w
 			servers[p.name], peers = w.start(t, p.onOneProcessor(), api), append(peers, p)
 			w.waitForName(t, p.dnsPort, dnsSize.last())
 			t.Logf("%-18s %4.0f MB at the start", p.name, servers[p.name].rss())
@@ -46,7 +51,7 @@ func TestDNS(t *testing.T) {
 		used := map[string][]float64{} // µs for each question, in each round
 		for range *rounds {
 			for _, p := range asked {
-				used[p.name] = append(used[p.name], w.perQuestion(t, servers[p.name], p.dnsPort, files[kind]))
+				used[p.name] = append(used[p.name], worlds[p.name].perQuestion(t, servers[p.name], p.dnsPort, files[kind]))
 			}
 		}
 		for _, p := range asked {
@@ -60,6 +65,7 @@ func TestDNS(t *testing.T) {
 	}
 	for _, p := range peers {
 		t.Logf("%-18s %4.0f MB at the end", p.name, servers[p.name].rss())
+		worlds[p.name].saveHeap(t, p.name)
 	}
 }
 

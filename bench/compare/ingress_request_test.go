@@ -4,6 +4,7 @@ package compare
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -79,8 +80,14 @@ func compareRequests(t *testing.T, proxies []httpProxy, cases []requestCase) {
 		}
 		t.Run(fmt.Sprintf("routes=%d", routes), func(t *testing.T) {
 			s := newSite(t, proxies, routes)
+			others := s.addOtherBuilds(t, routes)
 			for _, c := range cases[:n] {
-				s.printRequests(t, c, s.measureRequests)
+				s.printRequests(t, c, func(t *testing.T, p runningProxy, c requestCase) (time.Duration, []time.Duration) {
+					return cmp.Or(others[p.name], s).measureRequests(t, p, c)
+				})
+			}
+			for _, p := range s.proxies {
+				cmp.Or(others[p.name], s).saveHeap(t, p.name)
 			}
 		})
 		cases = cases[n:]
@@ -102,7 +109,7 @@ func (s *site) printRequests(t *testing.T, c requestCase,
 		fmt.Printf("| %d | %d | %d | %s | %s | %.1f µs | %s | %s | %.1f ms | %s | %.0f | load %s |\n",
 			c.routes, c.clients, c.bytes, c.protocol.title+c.variant(", "), p.name,
 			median(cpu[p.name]), cpu.ratio(p.name, "nginx"), cpu.ratio(p.name, "traefik"),
-			median(p99[p.name]), p99.ratio(p.name, "nginx"), median(memory[p.name]), load())
+			median(p99[p.name]), p99.ratioWithRange(p.name, "nginx"), median(memory[p.name]), load())
 	}
 }
 

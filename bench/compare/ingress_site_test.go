@@ -4,6 +4,7 @@ package compare
 
 import (
 	"fmt"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -71,6 +72,24 @@ func newSiteWith(t *testing.T, proxies []httpProxy, routes int, change func(*fee
 	}
 	s.waitUntilIdle(t)
 	return s
+}
+
+// addOtherBuilds adds those of -other-agents. They have minato's ports, so each gets a site, which is returned by name.
+func (s *site) addOtherBuilds(t *testing.T, routes int) map[string]*site {
+	sites, own := map[string]*site{}, s.proxies[0].httpProxy
+	for _, file := range otherBuilds() {
+		if own.name != "minato" {
+			t.Fatal("-other-agents needs minato among -peers")
+		}
+		p := own
+		p.name += " " + filepath.Base(file)
+		p.args = func(routes int, kubeconfig, dir string) []string {
+			return append([]string{file}, own.args(routes, kubeconfig, dir)[1:]...)
+		}
+		sites[p.name] = newSite(t, []httpProxy{p}, routes)
+		s.proxies = append(s.proxies, sites[p.name].proxies...)
+	}
+	return sites
 }
 
 // startBackend serves the pages. /request describes the request: its number on the connection, and its headers.

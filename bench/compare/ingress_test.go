@@ -80,16 +80,28 @@ type samples map[string][]float64
 
 func (s samples) add(proxy string, v float64) { s[proxy] = append(s[proxy], v) }
 
-// ratio is the median of the ratios within each round, so a slow round affects both of their sides.
-func (s samples) ratio(proxy, base string) string {
-	var ratios []float64
+// ratios are those within each round, so a slow round affects both of their sides.
+func (s samples) ratios(proxy, base string) (all []float64) {
 	for round, v := range s[base] {
-		ratios = append(ratios, s[proxy][round]/v)
+		all = append(all, s[proxy][round]/v)
 	}
-	if len(ratios) == 0 {
+	return all
+}
+
+// ratio is their median.
+func (s samples) ratio(proxy, base string) string {
+	if len(s[base]) == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%.2f", median(ratios))
+	return fmt.Sprintf("%.2f", median(s.ratios(proxy, base)))
+}
+
+func (s samples) ratioWithRange(proxy, base string) string {
+	all := s.ratios(proxy, base)
+	if len(all) == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", median(all), slices.Min(all), slices.Max(all))
 }
 
 func printHeader(columns ...string) {

@@ -42,16 +42,29 @@ func minato(components string, dnsPort uint16) peer {
 	}}
 }
 
+func otherBuilds() []string {
+	return strings.FieldsFunc(*otherAgents, func(r rune) bool { return r == ',' })
+}
+
+// builtAs returns minato with another file as its program.
+func (p peer) builtAs(file string) peer {
+	args := p.args
+	p.name += " " + filepath.Base(file)
+	p.args = func(kubeconfig, dir string) []string { return append([]string{file}, args(kubeconfig, dir)[1:]...) }
+	return p
+}
+
 // otherAgent is another build of minato-agent, which does the same work as minato("proxy", 0). A build without the flag
 // --components has only that component.
 func otherAgent(file string) peer {
 	help, _ := exec.Command(file, "--help").CombinedOutput() // a build that cannot run fails when it is started
-	return peer{"minato " + filepath.Base(file), true, 0, func(kubeconfig, dir string) []string {
-		if !bytes.Contains(help, []byte("-components")) {
+	p := minato("proxy", 0).builtAs(file)
+	if !bytes.Contains(help, []byte("-components")) {
+		p.args = func(kubeconfig, _ string) []string {
 			return []string{file, "--kubeconfig", kubeconfig, "--node-name", nodeName, "--service-cidr", serviceRange}
 		}
-		return append([]string{file}, minato("proxy", 0).args(kubeconfig, dir)[1:]...)
-	}}
+	}
+	return p
 }
 
 func kubeProxy(mode string) peer {
@@ -95,7 +108,7 @@ func corefile(port uint16, api, cache string) string {
 // proxies are the programs that forward connections.
 func proxies() []peer {
 	all := []peer{minato("proxy", 0)}
-	for file := range strings.FieldsFuncSeq(*otherAgents, func(r rune) bool { return r == ',' }) {
+	for _, file := range otherBuilds() {
 		all = append(all, otherAgent(file))
 	}
 	return append(all, kubeProxy("nftables"), kubeProxy("iptables"))
