@@ -40,6 +40,8 @@ type change struct {
 	name          model.ServiceName
 	old, new      *model.Service // in base and in next
 	shown, wanted records
+	// unplanned says that the Service is new, and that Publish computes wanted. So a start holds few records at once.
+	unplanned bool
 }
 
 const largePlan = 64 // endpoints
@@ -154,6 +156,9 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	changes := t.roundTo(next).changes
 	for i := range changes {
 		c := &changes[i]
+		if c.unplanned {
+			continue
+		}
 		kept := narrow(c.shown, c.wanted)
 		if kept.equal(c.shown) {
 			continue
@@ -188,6 +193,9 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	}
 	t.overrides = map[model.ServiceName]records{} // one that was large is slow to go through even when it is empty
 	for _, c := range r.changes {
+		if c.unplanned {
+			c.wanted = t.zone.recordsOf(c.new, next.Node)
+		}
 		delete(t.plans, c.old)
 		if c.new != nil && len(c.wanted.pointers) >= largePlan {
 			t.plans[c.new] = c.wanted
@@ -254,11 +262,13 @@ func (t *Table) roundTo(next *model.Snapshot) *round {
 
 func (t *Table) changeOf(n model.ServiceName, next *model.Snapshot) change {
 	c := change{name: n, old: t.base.Service(n), new: next.Service(n)}
-	c.wanted = t.zone.recordsOf(c.new, next.Node)
 	if shown, ok := t.overrides[n]; ok {
 		c.shown = shown
 	} else {
 		c.shown = t.plan(c.old, t.base.Node)
+	}
+	if c.unplanned = c.shown.equal(records{}); !c.unplanned {
+		c.wanted = t.zone.recordsOf(c.new, next.Node)
 	}
 	return c
 }

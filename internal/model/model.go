@@ -238,29 +238,29 @@ type Service struct {
 	// Proxied is false for Services that the dataplane ignores: headless, ExternalName, or with the label
 	// service-proxy-name. DNS serves all of them.
 	Proxied               bool
-	ExternalName          string       // target of a CNAME, TypeExternalName only
-	ClusterIPs            []netip.Addr // primary family first
-	Ports                 []Port
-	Frontends             []Frontend
-	Slices                []*BackendSlice // sorted by name
-	Selector              string          // "app=web,tier=front", sorted; empty for a selectorless Service
 	InternalTrafficPolicy TrafficPolicy
 	ExternalTrafficPolicy TrafficPolicy
-	SessionAffinity       time.Duration // the ClientIP timeout; 0 means no affinity
-	SourceRanges          []netip.Prefix
-	HealthCheckNodePort   uint16
-	KongPlugins           bool // it has that annotation
-	PublishNotReady       bool
-	PreferSameNode        bool      // from trafficDistribution; orders the DNS answers of headless Services
-	PreferSameZone        bool      // the same
-	Created               time.Time // decides conflicts: the older Service wins
-	LoadBalancer          AddressRequest
-	LoadBalancerAddrs     []netip.Addr // status.loadBalancer.ingress
-	LoadBalancerHosts     []string     // the host names in it
-	GatewayUID            string       // of the Gateway that owns it, see FrontOf; usually empty
-	Findings              Findings     // parts that package source could not use, worded for the user
 	// DirectReturn says that DirectAnnotation is set, and that the Service's own settings allow it.
-	DirectReturn bool
+	DirectReturn        bool
+	ExternalName        string       // target of a CNAME, TypeExternalName only
+	ClusterIPs          []netip.Addr // primary family first
+	Ports               []Port
+	Frontends           []Frontend
+	Slices              []*BackendSlice // sorted by name
+	Selector            string          // "app=web,tier=front", sorted; empty for a selectorless Service
+	SessionAffinity     time.Duration   // the ClientIP timeout; 0 means no affinity
+	SourceRanges        []netip.Prefix
+	HealthCheckNodePort uint16
+	KongPlugins         bool // it has that annotation
+	PublishNotReady     bool
+	PreferSameNode      bool      // from trafficDistribution; orders the DNS answers of headless Services
+	PreferSameZone      bool      // the same
+	Created             time.Time // decides conflicts: the older Service wins
+	LoadBalancer        AddressRequest
+	LoadBalancerAddrs   []netip.Addr // status.loadBalancer.ingress
+	LoadBalancerHosts   []string     // the host names in it
+	GatewayUID          string       // of the Gateway that owns it, see FrontOf; usually empty
+	Findings            Findings     // parts that package source could not use, worded for the user
 	// DrainTimeout is the value of DrainAnnotation; nil without one.
 	DrainTimeout *time.Duration
 	// GatewayAnnotations are all its annotations, but only with GatewayUID: the leader keeps them as the Gateway says.
