@@ -2,6 +2,7 @@ package archtest
 
 import (
 	"go/ast"
+	"go/types"
 	"regexp"
 	"testing"
 )
@@ -29,5 +30,21 @@ func TestOnlyOneEngineSpeaksThroughNetHTTP(t *testing.T) {
 	}
 	if found == 0 {
 		t.Error("found no use of net/http, so this test checks nothing")
+	}
+}
+
+// All namespaces share model.DefaultPolicy, so a change through Ingress.Policy would reach the Ingresses of others.
+func TestNobodyWritesToASharedPolicy(t *testing.T) {
+	shared := regexp.MustCompile(`\.Policy\(\)|DefaultPolicy`)
+	for _, s := range sources(t) {
+		for n := range ast.Preorder(s.ast) {
+			if assign, ok := n.(*ast.AssignStmt); ok {
+				for _, to := range assign.Lhs {
+					if text := types.ExprString(to); shared.MatchString(text) {
+						t.Errorf("%s assigns to %s; use EditPolicy", s.file, text)
+					}
+				}
+			}
+		}
 	}
 }

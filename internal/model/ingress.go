@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -14,51 +15,68 @@ import (
 // Ingress is one Ingress with the certificates that it refers to. It is immutable once it is in a Snapshot.
 type Ingress struct {
 	Name    IngressName
-	UID     string          // of the API object, for Events about it
-	Created time.Time       // if two Ingresses claim the same host and path, the older one gets it
-	Class   string          // from the annotation or the field; empty if neither is set
-	Served  bool            // the class is minato's; other classes belong to other controllers
-	Default *IngressBackend // for requests to its hosts that match no path; without Rules, for all other hosts
-	Rules   []IngressRule
-	TLS     []IngressTLS
-	Policy  RoutePolicy // for all its paths
-	// HeaderMap is a ConfigMap with more headers for its responses; the zero value if there is none.
-	HeaderMap   ObjectName
-	Addrs       []netip.Addr // status.loadBalancer.ingress
-	Hostnames   []string     // the host names in it
-	Findings    Findings     // parts that package source could not use, worded for the user
-	TargetPorts bool         // a backend may name the targetPort of its Service, as in ingress-nginx
+	UID     string    // of the API object, for Events about it
+	Created time.Time // if two Ingresses claim the same host and path, the older one gets it
+	Class   string    // from the annotation or the field; empty if neither is set
+	// OtherClass is spec.ingressClassName, if the annotation names another class. For ingress-nginx, the field counts.
+	OtherClass string
+	// OwnAddress is its class if that has an address of its own; empty at the address that classes share.
+	OwnAddress string
+	Controller *Controller // nil unless it is Adopted
+	Parameters *Controller // of one of minato's own classes; nil if that has none
+
+	Default   *IngressBackend // for requests to its hosts that match no path; without Rules, for all other hosts
+	Rules     []IngressRule
+	TLS       []IngressTLS
+	Addrs     []netip.Addr // status.loadBalancer.ingress
+	Hostnames []string     // the host names in it
+	Findings  Findings     // parts that package source could not use, worded for the user
+	// Written is kept because annotations mean something else in a class that is taken over. It is nil in a fallback.
+	Written *WrittenIngress
 	// Ignored has the annotations of ingress-nginx if the class has another controller. Only package inventory sets it.
 	Ignored []string
-	// OtherNginx says that it has annotations of nginx.org, whose class is often named nginx too. The same
-	// package sets it.
-	OtherNginx bool
 
-	Protection Protection // requested protection that minato cannot provide
-	Canary     *Canary    // it asks for a share of another Ingress's requests, and has no routes of its own
+	policy     *RoutePolicy // nil: the default
+	Protection Protection   // requested protection that minato cannot provide
+	Canary     *Canary      // it asks for a share of another Ingress's requests, and has no routes of its own
+	Server     ServerSettings
+	Overrides  Overrides
 	// Regex says that its paths are regular expressions. ingress-nginx then reads all paths of its hosts as such.
 	Regex bool
+	// Passthrough says that TLS connections for its hosts go to the backend as they are.
+	Passthrough bool
+	// OtherNginx says that it has annotations of nginx.org, whose class is often named nginx too. Only package inventory
+	// sets it.
+	OtherNginx bool
+
+	Served      bool // the class is minato's; other classes belong to other controllers
+	TargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx
 	// Adopted says that its class was ingress-nginx's. Its users rely on the redirect from "/path" to "/path/", and on the
 	// header Strict-Transport-Security.
 	Adopted bool
 	// OtherController says that the class belonged to another program, so its paths are not read as in ingress-nginx.
 	OtherController bool
-	// OwnAddress is its class if that has an address of its own; empty at the address that classes share.
-	OwnAddress string
-	// OtherClass is spec.ingressClassName, if the annotation names another class. For ingress-nginx, the field counts.
-	OtherClass string
 	// SharesHosts says that it may also use hosts that belong to other namespaces.
 	SharesHosts bool
 	// NoExternalNames says that its backends may not have the type ExternalName.
 	NoExternalNames bool
-	// Passthrough says that TLS connections for its hosts go to the backend as they are.
-	Passthrough bool
-	Server      ServerSettings
-	Overrides   Overrides
-	Controller  *Controller // nil unless it is Adopted
-	Parameters  *Controller // of one of minato's own classes; nil if that has none
-	// Written is kept because annotations mean something else in a class that is taken over. It is nil in a fallback.
-	Written *WrittenIngress
+}
+
+// Policy returns the policy for all paths. It is read-only, because copies of the Ingress share it, and all Ingresses
+// share the default.
+func (i *Ingress) Policy() *RoutePolicy { return cmp.Or(i.policy, DefaultPolicy) }
+
+// SetPolicy replaces the policy.
+func (i *Ingress) SetPolicy(p RoutePolicy) {
+	if i.policy = &p; reflect.ValueOf(p).IsZero() {
+		i.policy = nil
+	}
+}
+
+// EditPolicy gives the Ingress its own shallow copy of its policy, and returns that for changes.
+func (i *Ingress) EditPolicy() *RoutePolicy {
+	i.policy = new(*i.Policy())
+	return i.policy
 }
 
 // WrittenIngress has the parts of an Ingress that package source reads again when it knows the class.
@@ -104,7 +122,7 @@ type Protection struct {
 	Hosts       bool     // it covers all paths of the Ingress's hosts, not only the Ingress's own paths
 	// Controller has reasons that concern the ConfigMap of a controller whose class was taken over, each with advice.
 	Controller []string
-	From       IngressName // whose annotations these are, if they close the paths of another Ingress
+	From       *IngressName // whose annotations these are, if they close the paths of another Ingress
 }
 
 // Wanted reports whether any protection is asked for.
@@ -119,8 +137,8 @@ func (i *Ingress) Older(o *Ingress) bool {
 
 // Restricts reports whether the Ingress asks to keep some requests out, with or without success.
 func (i *Ingress) Restricts() bool {
-	return i.Protection.Wanted() || i.Policy.Restricts() || i.Policy.TLS.ChecksClients() ||
-		i.Policy.Snippet.Refuses() || i.Policy.Answer != nil && i.Policy.Answer.Status >= 400
+	return i.Protection.Wanted() || i.Policy().Restricts() || i.Policy().TLS.ChecksClients() ||
+		i.Policy().Snippet.Refuses() || i.Policy().Answer != nil && i.Policy().Answer.Status >= 400
 }
 
 // HTTPSRedirect says when a request over plain HTTP is redirected to HTTPS.
@@ -260,6 +278,13 @@ func (s *Snapshot) Ingress(n IngressName) *Ingress {
 // Ingresses iterates over the Ingresses of all classes, in the order of their names.
 func (s *Snapshot) Ingresses() iter.Seq[*Ingress] { return s.ingresses.Values() }
 
+// SameIngresses reports whether two snapshots share their Ingresses, the settings of their classes and the default
+// certificate. It compares pointers.
+func (s *Snapshot) SameIngresses(o *Snapshot) bool {
+	return s.ingresses.root == o.ingresses.root && s.DefaultCertificate == o.DefaultCertificate &&
+		slices.Equal(s.Controllers, o.Controllers) && slices.Equal(s.ClassParameters, o.ClassParameters)
+}
+
 // SetIngress adds i, or replaces the Ingress of the same name. The caller must not change i afterwards.
 func (e *Edit) SetIngress(i *Ingress) { e.s.ingresses = e.s.ingresses.Set(i.Name, i) }
 
@@ -283,13 +308,13 @@ type IngressChange struct {
 
 func (i *Ingress) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "ingress %s class=%q served=%t", i.Name, i.Class, i.Served)
-	if i.Policy.HTTPS != RedirectTLSHosts {
-		fmt.Fprintf(b, " redirect=%s", i.Policy.HTTPS)
+	if i.Policy().HTTPS != RedirectTLSHosts {
+		fmt.Fprintf(b, " redirect=%s", i.Policy().HTTPS)
 	}
-	for _, a := range i.Policy.Attributes() {
+	for _, a := range i.Policy().Attributes() {
 		b.WriteString(" " + a)
 	}
-	if u := i.Policy.Upstream; u != (Upstream{}) {
+	if u := i.Policy().Upstream; u != (Upstream{}) {
 		b.WriteString(" " + u.String())
 	}
 	if len(i.Addrs) > 0 {

@@ -224,9 +224,9 @@ type AddressRequest struct {
 	Last    bool              // take the last free address of a pool instead of the first
 	// LastResort lets nodes with the label that excludes them announce the address while only they have ready endpoints.
 	LastResort bool
+	Author     StatusAuthor
 	Problem    string   // why the request is invalid; the Service then gets no address
 	Unread     Findings // about annotations without effect; they count only if minato serves the Service
-	Author     StatusAuthor
 }
 
 func (l *LoadBalancing) writeText(w io.Writer) {

@@ -32,6 +32,7 @@ type RoutePolicy struct {
 	Host            Text        // the Host header for the backend; empty: as requested
 	RequestHeaders  []Header
 	ResponseHeaders []Header
+	HeaderMap       ObjectName // a ConfigMap whose headers package source adds to ResponseHeaders; zero: none
 	Mirrors         []Mirror
 	Snippet         *Snippet // the directives of snippets that have no field here; nil: none
 
@@ -52,6 +53,9 @@ type RoutePolicy struct {
 
 	TLS *TLSPolicy // nil: the usual settings
 }
+
+// DefaultPolicy is shared by all routes without settings. Nobody may change it.
+var DefaultPolicy = new(RoutePolicy)
 
 // Answer is given by the proxy itself, so that the request reaches no backend.
 type Answer struct {
@@ -171,10 +175,10 @@ type Affinity struct {
 // Upstream says how the proxy talks to the backends. It is comparable: connections are shared where it is the same.
 type Upstream struct {
 	Protocol   UpstreamProtocol
+	ClusterIP  bool          // it connects to the address of the Service, and not to its endpoints
 	ServerName string        // for TLS; empty: none is sent
 	Connect    time.Duration // zero, as the following ones: the proxy's default
 	Read, Send time.Duration // how long a backend may send or take nothing
-	ClusterIP  bool          // it connects to the address of the Service, and not to its endpoints
 
 	Trust  *BackendTrust // only with TLS; nil: certificates of backends are not verified
 	Client *Certificate  // only with TLS: the proxy shows it to backends; nil: none

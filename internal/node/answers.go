@@ -226,13 +226,19 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 			answer, _, found, err := n.proxy.Read(k, netip.Addr{})
 			return heldBy(answer, found), err
 		}}
-	if n.ingress != nil {
-		w.Ingress = n.ingress.Plan()
-	}
+	w.Ingress = n.Routes()
 	if n.cfg.DNS != nil {
 		w.Names = n.cfg.DNS.table.View()
 	}
 	return show.Of(view, w, only)
+}
+
+// Routes returns what the node's HTTP proxy does now; nil if it has none.
+func (n *Node) Routes() *route.Plan {
+	if n.ingress == nil {
+		return nil
+	}
+	return n.ingress.Plan()
 }
 
 // Diff compares the node's kernel with the plan.

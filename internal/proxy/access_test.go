@@ -79,8 +79,8 @@ func TestExternalAuth(t *testing.T) {
 	e := &model.ExternalAuth{Path: literal("/auth/check"), Headers: []string{"x-test-user"},
 		Set: []model.Header{{Name: "X-Forwarded-Host", Value: model.Text{{Variable: "http_host"}}}}}
 	i = w.change(i, func(i *model.Ingress) {
-		i.Policy.Access = &model.Access{External: e}
-		i.Policy.RequestHeaders = []model.Header{{Name: "X-Test-Token", Value: model.Text{{Variable: "upstream_http_x_test_user"}}}}
+		i.EditPolicy().Access = &model.Access{External: e}
+		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Test-Token", Value: model.Text{{Variable: "upstream_http_x_test_user"}}}}
 	})
 	for cookie, want := range map[string]string{
 		"user=ada": "200 /a host=x X-Test-Token=ada X-Test-User=ada", "user=eve": "403", "broken=1": "500", "": "401",
@@ -98,7 +98,7 @@ func TestExternalAuth(t *testing.T) {
 	w.change(i, func(i *model.Ingress) {
 		signIn := *e
 		signIn.SignIn = model.Text{{Literal: "https://login?rd="}, {Variable: "escaped_request_uri"}}
-		i.Policy.Access = &model.Access{External: &signIn}
+		i.EditPolicy().Access = &model.Access{External: &signIn}
 	})
 	res, _ := w.send(http.MethodGet, "http://x/a?b=c")
 	if to := res.Header.Get("Location"); res.StatusCode != 302 || to != "https://login?rd=%2Fa%3Fb%3Dc" {
@@ -107,7 +107,7 @@ func TestExternalAuth(t *testing.T) {
 	for _, always := range []bool{false, true} {
 		e := *e
 		e.Cookies = always
-		w.change(i, func(i *model.Ingress) { i.Policy.Access = &model.Access{External: &e} })
+		w.change(i, func(i *model.Ingress) { i.EditPolicy().Access = &model.Access{External: &e} })
 		for cookie, want := range map[string]bool{"user=ada": true, "user=eve": always} {
 			res, _ := w.send(http.MethodGet, "http://x/a", "Cookie: "+cookie)
 			if got := res.Header.Get("Set-Cookie") == "seen=1"; got != want {
@@ -125,7 +125,7 @@ func TestAuthenticationIsForThePathOfTheBackend(t *testing.T) {
 	w.edit(func(e *model.Edit) { e.SetService(newService("auth", server)) })
 	i := w.serve("x", sayingPath(t, ""))
 	w.change(i, func(i *model.Ingress) {
-		i.Policy.Access = &model.Access{External: &model.ExternalAuth{Host: "auth.default.svc", Path: literal("/")}}
+		i.EditPolicy().Access = &model.Access{External: &model.ExternalAuth{Host: "auth.default.svc", Path: literal("/")}}
 	})
 	for _, c := range pathsForBackends {
 		asked.Store(&http.Request{})
@@ -143,7 +143,7 @@ func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 	w := start(t, func(c *Config) { c.Domain = domain })
 	w.edit(func(e *model.Edit) { e.SetService(newService("auth", saying(t, ""))) })
 	w.change(w.serve("x", saying(t, "app")), func(i *model.Ingress) {
-		i.Policy = annotated(t, map[string]string{"auth-url": "http://auth.default.svc.k8s.example/"})
+		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://auth.default.svc.k8s.example/"})
 	})
 	if got := w.get("http://x/"); got != "200 app" {
 		t.Error(got)
@@ -159,7 +159,10 @@ func TestResponsesAreSentAtTheirRate(t *testing.T) {
 		rate, after int
 		least       time.Duration
 	}{{100_000, 0, 500 * time.Millisecond}, {100_000, 30_000, 200 * time.Millisecond}, {1, len(body), 0}} {
-		w.change(i, func(i *model.Ingress) { i.Policy.Rate, i.Policy.RateAfter = c.rate, c.after })
+		w.change(i, func(i *model.Ingress) {
+			policy := i.EditPolicy()
+			policy.Rate, policy.RateAfter = c.rate, c.after
+		})
 		start := time.Now()
 		if got := w.get("http://x/"); got != "200 "+body {
 			t.Errorf("%+v: the body is another one, of %d bytes", c, len(got))
@@ -192,7 +195,7 @@ func TestOnlyTheServerForAuthenticationGetsProxyAuthorization(t *testing.T) {
 		}
 	}))
 	w.change(i, func(i *model.Ingress) {
-		i.Policy.Access = &model.Access{External: &model.ExternalAuth{Host: "auth.default.svc", Path: literal("/")}}
+		i.EditPolicy().Access = &model.Access{External: &model.ExternalAuth{Host: "auth.default.svc", Path: literal("/")}}
 	})
 	if res, body := w.send(http.MethodGet, "http://x/", "Proxy-Authorization: secret"); body != "[]" {
 		t.Errorf("%d %s", res.StatusCode, body)

@@ -55,7 +55,7 @@ func TestHeadersOfTheServerForAuthenticationHaveASmallerBound(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", saying(t, "app"))
 	w.change(i, func(i *model.Ingress) {
-		i.Policy = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/"})
+		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/"})
 	})
 	var size atomic.Int32
 	auth := backend(t, func(w http.ResponseWriter, _ *http.Request) {

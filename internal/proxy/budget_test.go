@@ -89,7 +89,7 @@ func TestAMirrorThatHangsLeavesHalfOfTheRoom(t *testing.T) {
 	w, _ := limited(t, 256, 1<<40) // 48 requests, of which 6 are for anybody
 	w.serve("slow", backend(t, func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
 	w.change(w.serve("x", saying(t, "ok")), func(i *model.Ingress) {
-		i.Policy.Mirrors = []model.Mirror{{Server: "http://slow.default.svc"}}
+		i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://slow.default.svc"}}
 	})
 	c := w.dialFrom(1)
 	for range 48 {
@@ -160,7 +160,7 @@ func TestVariablesCannotMultiplyARequest(t *testing.T) {
 		"many steps": {Snippet: &model.Snippet{Steps: slices.Repeat([]model.SnippetStep{
 			{Set: &model.SnippetSet{Variable: model.SetVariable + "a", Value: cookie}}}, 3000)}},
 	} {
-		w.change(i, func(i *model.Ingress) { i.Policy = p })
+		w.change(i, func(i *model.Ingress) { *i.EditPolicy() = p })
 		for size, want := range map[int]int{1: 200, 30_000: 500} {
 			if res, _ := w.send(http.MethodGet, "http://x/", "Cookie: "+strings.Repeat("a", size)); res.StatusCode != want {
 				t.Errorf("%s, with a cookie of %d bytes: status %d, want %d", name, size, res.StatusCode, want)

@@ -24,7 +24,7 @@ func buffering(t *testing.T, folder string, backends ...string) (*world, *model.
 	w := start(t, func(c *Config) {
 		c.Spool = spool.New(folder, spool.Limits{Disk: 4 << 20, Spare: 1}, slog.New(slog.DiscardHandler))
 	})
-	return w, w.change(w.serve("x", backends...), func(i *model.Ingress) { i.Policy.Proxying.Buffer = true })
+	return w, w.change(w.serve("x", backends...), func(i *model.Ingress) { i.EditPolicy().Proxying.Buffer = true })
 }
 
 // numbered returns a text in which no part can take the place of another.
@@ -164,7 +164,7 @@ func TestABufferedBodyIsSentAgainIfItsMethodAllowsIt(t *testing.T) {
 
 func TestNoBackendSeesABufferedBodyThatIsRefused(t *testing.T) {
 	w, i := buffering(t, t.TempDir(), streams(t, func(net.Conn) { t.Error("the backend was asked") }))
-	w.change(i, func(i *model.Ingress) { i.Policy.MaxBody = 50_000 })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().MaxBody = 50_000 })
 	const head = "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for want, body := range map[string]string{
 		"413": "10000\r\n" + numbered(0x10000) + "\r\n0\r\n\r\n", "400": "1\r\na\r\nno size\r\n",
@@ -203,7 +203,7 @@ func TestAMirrorGetsABufferedBody(t *testing.T) {
 			copies <- string(body)
 		})))
 	})
-	w.change(i, func(i *model.Ingress) { i.Policy.Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
 	for _, text := range []string{"small", numbered(100_000)} {
 		got := do(t, w.client(false, nil), http.MethodPost, "http://x/", withoutLength(text))
 		eventually(t, "the copy", func() bool { return len(copies) > 0 })

@@ -22,7 +22,7 @@ func besideNginx(t *testing.T, client time.Duration, newBackend func(*testing.T)
 	check func(t *testing.T, addr string)) {
 	t.Run("minato", func(t *testing.T) {
 		w := start(t, func(c *Config) { c.Timeouts.Client = client })
-		w.change(w.serve("x", newBackend(t)), func(i *model.Ingress) { i.Policy.Upstream.Read = shortTimeout })
+		w.change(w.serve("x", newBackend(t)), func(i *model.Ingress) { i.EditPolicy().Upstream.Read = shortTimeout })
 		check(t, w.plain)
 	})
 	if engine == route.EngineMinato { // once is enough

@@ -14,7 +14,7 @@ func TestARequestOutlivesThePoolOfItsRule(t *testing.T) {
 	other := w.serve("y", echo(t))
 	checking, edited := make(chan struct{}), make(chan struct{})
 	i = w.change(i, func(i *model.Ingress) {
-		i.Policy.Access = &model.Access{Basic: &model.BasicAuth{Passwords: model.HidePasswords(func(_, _ string) bool {
+		i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Passwords: model.HidePasswords(func(_, _ string) bool {
 			close(checking)
 			<-edited
 			return true

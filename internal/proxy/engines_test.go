@@ -124,6 +124,6 @@ func TestABackendOfHTTP2CannotSwitchProtocols(t *testing.T) {
 	server.Config.Protocols.SetUnencryptedHTTP2(true)
 	server.Start()
 	defer server.Close()
-	w.change(w.serve("x", server.Listener.Addr().String()), func(i *model.Ingress) { i.Policy.Upstream.Protocol = model.GRPC })
+	w.change(w.serve("x", server.Listener.Addr().String()), func(i *model.Ingress) { i.EditPolicy().Upstream.Protocol = model.GRPC })
 	begins(t, "the response", w.raw("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"), "HTTP/1.1 502")
 }

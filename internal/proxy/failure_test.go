@@ -35,8 +35,9 @@ func withErrorPages(t *testing.T) (*world, *model.Ingress) {
 	})
 	w.edit(func(e *model.Edit) { e.SetService(newService("pages", pages)) })
 	return w, w.change(i, func(i *model.Ingress) {
-		i.Policy.DefaultBackend.Service, i.Policy.Errors = "pages", []int{401, 404, 413, 502}
-		i.Policy.MaxBody = 5
+		policy := i.EditPolicy()
+		policy.DefaultBackend.Service, policy.Errors = "pages", []int{401, 404, 413, 502}
+		i.EditPolicy().MaxBody = 5
 	})
 }
 
@@ -78,7 +79,7 @@ func TestAnErrorPageStillAsksForThePassword(t *testing.T) {
 		}
 	}
 	check("the backend")
-	w.change(i, func(i *model.Ingress) { i.Policy.Access = &model.Access{Basic: &model.BasicAuth{}} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{}} })
 	check("the proxy")
 }
 
@@ -108,7 +109,7 @@ func TestAnErrorStaysIfTheDefaultBackendFailsToo(t *testing.T) {
 
 func TestTheDefaultBackendAnswersAnErrorDuringAnUpload(t *testing.T) {
 	w, i := withErrorPages(t)
-	w.change(i, func(i *model.Ingress) { i.Policy.MaxBody = 0 })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().MaxBody = 0 })
 	w.edit(func(e *model.Edit) {
 		e.SetService(newService("x", streams(t, func(c net.Conn) {
 			if req, err := http.ReadRequest(bufio.NewReader(c)); err == nil {

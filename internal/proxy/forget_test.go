@@ -15,13 +15,13 @@ func (w *world) remembers(name model.IngressName) bool {
 
 func TestADeletedIngressIsForgotten(t *testing.T) {
 	w := start(t, nil)
-	limited := func(i *model.Ingress) { i.Policy.Limits = &model.Limits{Connections: 5} }
+	limited := func(i *model.Ingress) { i.EditPolicy().Limits = &model.Limits{Connections: 5} }
 	gone := w.change(w.serve("x", saying(t, "x")), limited)
 	stays := w.change(w.serve("y", saying(t, "y")), limited)
 	w.get("http://x/")
 	w.get("http://y/")
 	eventually(t, "the requests to be counted", func() bool { return w.remembers(gone.Name) && w.remembers(stays.Name) })
-	w.change(stays, func(i *model.Ingress) { i.Policy.Unlogged = true })
+	w.change(stays, func(i *model.Ingress) { i.EditPolicy().Unlogged = true })
 	w.edit(func(e *model.Edit) { e.DeleteIngress(gone.Name) })
 	if w.remembers(gone.Name) || !w.remembers(stays.Name) {
 		t.Errorf("the metrics are %v", metrics(t, w.Server))

@@ -97,9 +97,9 @@ func TestOnlyAnIngressJoinsTheRepeatedHeadersOfAuthentication(t *testing.T) {
 	w := start(t, nil)
 	w.edit(func(e *model.Edit) { e.SetService(newService("auth", auth)) })
 	i := w.change(w.serve("x", app), func(i *model.Ingress) {
-		i.Policy = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/",
+		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/",
 			"auth-response-headers": "X-Group,Cookie,X-Empty,x-group"})
-		i.Policy.RequestHeaders = []model.Header{{Name: "X-Variable", Value: model.Text{{Variable: "upstream_http_x_group"}}}}
+		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Variable", Value: model.Text{{Variable: "upstream_http_x_group"}}}}
 	})
 	res, body := w.send(http.MethodGet, "http://x/", forged...)
 	begins(t, "an Ingress", fmt.Sprintf("%s %q", body, res.Header["Set-Cookie"]),

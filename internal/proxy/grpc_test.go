@@ -69,7 +69,7 @@ func startGRPC(t testing.TB, l net.Listener, answer grpc.StreamHandler, options 
 
 // serveGRPC serves the host x by backends of HTTP/2.
 func (w *world) serveGRPC(backends ...string) {
-	w.change(w.serve("x", backends...), func(i *model.Ingress) { i.Policy.Upstream.Protocol = model.GRPC })
+	w.change(w.serve("x", backends...), func(i *model.Ingress) { i.EditPolicy().Upstream.Protocol = model.GRPC })
 }
 
 func (w *world) dialGRPC() *grpc.ClientConn { return dialGRPC(w.t, w.plain, insecure.NewCredentials()) }

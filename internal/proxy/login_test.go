@@ -102,7 +102,7 @@ func TestALoginThroughAProxyServesOnlyTheClientThatItNames(t *testing.T) {
 func TestALoginAtTheServerOfAuthURLLetsNobodyElseIn(t *testing.T) {
 	w := start(t, nil)
 	w.change(w.serve("a.test", saying(t, "app")), func(i *model.Ingress) {
-		i.Policy = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/"})
+		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/"})
 	})
 	w.edit(func(e *model.Edit) { e.SetService(newService("auth", bindingLogins(t, new(atomic.Int32)))) })
 	begins(t, "the login", whoAmI(t, w.client(false, nil), "Authorization", "Negotiate ann"), "200 app")

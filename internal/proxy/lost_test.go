@@ -186,7 +186,7 @@ func TestABackendWhosePacketsAreDroppedIsAvoidedUntilItReturns(t *testing.T) {
 				c.Failed = func(f model.Failure) { report.Store(&f) }
 			})
 			w.change(w.serve("x", naming(t, l, "lossy"), naming(t, listenTCP(t), "other")),
-				func(i *model.Ingress) { i.Policy = annotated(t, annotations) })
+				func(i *model.Ingress) { *i.EditPolicy() = annotated(t, annotations) })
 			client := w.client(true, nil)
 			ask := func() string { return do(t, client, http.MethodGet, "https://x/", nil) }
 			eventually(t, "a first response", func() bool { return ask() == "200 lossy" })

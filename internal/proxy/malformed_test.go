@@ -39,7 +39,7 @@ func TestFiltersGetValuesOfHTTP2WithoutWhiteSpace(t *testing.T) {
 	w.change(w.serve("x", backend(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Seen", fmt.Sprintf("%q %s", r.Header.Get("Authorization"), r.Header.Get("X-Read")))
 	})), func(i *model.Ingress) {
-		i.Policy.RequestHeaders = []model.Header{{Name: "X-Read", Value: model.Text{{Literal: "<"},
+		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Read", Value: model.Text{{Literal: "<"},
 			{Variable: "http_user_agent"}, {Literal: "|"}, {Variable: "cookie_b"}, {Literal: ">"}}}}
 	})
 	got := askFrames(t, w.plain, 1,

@@ -101,7 +101,7 @@ func TestTheAccessLogHasALineForEachRequest(t *testing.T) {
 			io.WriteString(w, "four")
 		})
 		w.serve("x", at)
-		w.change(w.serve("quiet", at), func(i *model.Ingress) { i.Policy.Unlogged = true })
+		w.change(w.serve("quiet", at), func(i *model.Ingress) { i.EditPolicy().Unlogged = true })
 		w.get("http://quiet/")
 		w.raw("POST /a?b=%22&c HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nUser-Agent: say \"hello\"\r\nX-Request-Id: 7\r\n" +
 			"Authorization: Basic bWU6c2VjcmV0\r\nConnection: close\r\n\r\nabc")

@@ -29,7 +29,7 @@ func mirrored(t *testing.T, m model.Mirror) (w *world, copies <-chan string) {
 		io.WriteString(w, "real")
 	}))
 	w.edit(func(e *model.Edit) { e.SetService(newService("mirror", mirror)) })
-	w.change(i, func(i *model.Ingress) { i.Policy.Mirrors = []model.Mirror{m} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{m} })
 	return w, got
 }
 
@@ -121,7 +121,7 @@ func TestASlowMirrorMissesRequests(t *testing.T) {
 	})
 	t.Cleanup(func() { close(wake) }) // before the mirror is closed
 	w.edit(func(e *model.Edit) { e.SetService(newService("mirror", slow)) })
-	w.change(i, func(i *model.Ingress) { i.Policy.Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
 	c := w.client(false, nil)
 	for range 2 * maxCopies {
 		if got := do(t, c, http.MethodGet, "http://x/", nil); got != "200 fast" {
@@ -152,7 +152,9 @@ func TestCopiesAreNotCopiedAgain(t *testing.T) {
 	w := start(t, nil)
 	var requests atomic.Int32
 	i := w.serve("x", backend(t, func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
-	w.change(i, func(i *model.Ingress) { i.Policy.Mirrors = []model.Mirror{{Server: "http://x"}, {Server: "http://x"}} })
+	w.change(i, func(i *model.Ingress) {
+		i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://x"}, {Server: "http://x"}}
+	})
 	w.get("http://x/")
 	w.sent(nil)
 	if n := requests.Load(); n != 3 {

@@ -138,7 +138,7 @@ func TestPathsForBackends(t *testing.T) {
 		i.Rules = []model.IngressRule{{Host: "rewritten", Paths: []model.IngressPath{
 			{Path: "/(.*)", Backend: model.IngressBackend{Service: "rewritten", Port: 80}},
 		}}}
-		i.Policy.Rewrite = model.Text{{Literal: "/"}, {Variable: "1"}}
+		i.EditPolicy().Rewrite = model.Text{{Literal: "/"}, {Variable: "1"}}
 	})
 	for _, c := range pathsForBackends {
 		if got := pathsAt(t, w.plain, c.sent); got != c.want {

@@ -191,7 +191,7 @@ func TestAddressesAreCheckedBeforePassthrough(t *testing.T) {
 	at, trust := tlsBackend(t, "a")
 	w.change(w.serve("x", at), func(i *model.Ingress) {
 		i.Passthrough = true
-		i.Policy.Access = &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix("1.1.1.1/32")}}
+		i.EditPolicy().Access = &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix("1.1.1.1/32")}}
 	})
 	welcome := w.dialX(t, trust, "PROXY TCP4 1.1.1.1 2.2.2.2 1000 443\r\n")
 	welcome.expect("a x me")

@@ -33,7 +33,7 @@ func literal(s string) model.Text { return model.Text{{Literal: s}} }
 func policy(t testing.TB, p model.RoutePolicy) *world {
 	w := start(t, nil)
 	i := w.serve("x", echo(t))
-	w.change(i, func(i *model.Ingress) { i.Policy = p })
+	w.change(i, func(i *model.Ingress) { *i.EditPolicy() = p })
 	return w
 }
 
@@ -90,7 +90,7 @@ func TestAnswersOfTheProxyItself(t *testing.T) {
 func TestAResponseCanNameTheRequestID(t *testing.T) {
 	w := start(t, nil)
 	w.change(w.serve("x", seen(t)), func(i *model.Ingress) {
-		i.Policy.ResponseHeaders = []model.Header{{Name: "Request-Id", Value: model.Text{{Variable: "req_id"}}}}
+		i.EditPolicy().ResponseHeaders = []model.Header{{Name: "Request-Id", Value: model.Text{{Variable: "req_id"}}}}
 	})
 	res, body := w.send(http.MethodGet, "http://x/")
 	if id := res.Header.Get("Request-Id"); id == "" || !strings.Contains(body, "X-Request-Id: "+id+"\n") {
@@ -140,7 +140,7 @@ func TestACookieKeepsTheBackend(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", saying(t, "a"), saying(t, "b"), saying(t, "c"))
 	w.change(i, func(i *model.Ingress) {
-		i.Policy.Affinity = &model.Affinity{Cookie: "route", SameSite: "Lax", MaxAge: 60}
+		i.EditPolicy().Affinity = &model.Affinity{Cookie: "route", SameSite: "Lax", MaxAge: 60}
 	})
 	res, first := w.send(http.MethodGet, "http://x/")
 	cookie := res.Cookies()[0]
@@ -164,7 +164,7 @@ func TestACookieKeepsTheBackend(t *testing.T) {
 func TestTheSameTextGoesToTheSameBackend(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", saying(t, "a"), saying(t, "b"), saying(t, "c"))
-	w.change(i, func(i *model.Ingress) { i.Policy.HashBy = model.Text{{Variable: "request_uri"}} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().HashBy = model.Text{{Variable: "request_uri"}} })
 	used := map[string]bool{}
 	for n := range 30 {
 		url := fmt.Sprintf("http://x/%d", n)
@@ -233,7 +233,7 @@ func TestProtocolsOfBackends(t *testing.T) {
 	} {
 		host := strings.ToLower(c.protocol.String())
 		w.change(w.serve(host, c.server.Listener.Addr().String()), func(i *model.Ingress) {
-			i.Policy.Upstream.Protocol = c.protocol
+			i.EditPolicy().Upstream.Protocol = c.protocol
 		})
 		body, sending := io.Pipe()
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+host+"/", body)
@@ -267,7 +267,10 @@ func TestTheTimeoutsOfARoute(t *testing.T) {
 	if got := w.get("http://x/never"); !strings.HasPrefix(got, "504") {
 		t.Errorf("without the annotation: %s", got)
 	}
-	w.change(i, func(i *model.Ingress) { i.Policy.Upstream.Read, i.Policy.Upstream.Send = wait, wait })
+	w.change(i, func(i *model.Ingress) {
+		policy := i.EditPolicy()
+		policy.Upstream.Read, policy.Upstream.Send = wait, wait
+	})
 	if got := w.get("http://x/"); got != "200 late" {
 		t.Errorf("with it: %s", got)
 	}
@@ -279,7 +282,7 @@ func TestTheBackendGetsTheRewrittenPath(t *testing.T) {
 	i = w.change(i, func(i *model.Ingress) {
 		i.Rules = []model.IngressRule{{Host: "x", Paths: []model.IngressPath{{Path: "/api(/|$)(.*)",
 			Backend: i.Rules[0].Paths[0].Backend}}}}
-		i.Policy.Rewrite = model.Text{{Literal: "/"}, {Variable: "2"}}
+		i.EditPolicy().Rewrite = model.Text{{Literal: "/"}, {Variable: "2"}}
 	})
 	for path, want := range map[string]string{
 		"/api/v1/a%20b?q=/x": "200 /v1/a%20b?q=/x host=x", "/api": "200 / host=x", "/": "404",
@@ -289,8 +292,8 @@ func TestTheBackendGetsTheRewrittenPath(t *testing.T) {
 		}
 	}
 	w.change(i, func(i *model.Ingress) {
-		i.Policy.Rewrite = literal("/x.php")
-		i.Policy.RewriteQuery = model.Text{{Literal: "?path="}, {Variable: "2"}, {Variable: "and_args"}}
+		i.EditPolicy().Rewrite = literal("/x.php")
+		i.EditPolicy().RewriteQuery = model.Text{{Literal: "?path="}, {Variable: "2"}, {Variable: "and_args"}}
 	})
 	for path, want := range map[string]string{
 		"/api/v1/a%20b?q=1": "path=v1/a%20b&q=1", "/api/100%25": "path=100%25", "/api/a%2Fb": "path=a/b",

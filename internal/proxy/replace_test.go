@@ -71,7 +71,7 @@ func TestABackendCanGetAConnectionForEachRequest(t *testing.T) {
 		if io.WriteString(w, r.RemoteAddr); !r.Close {
 			t.Error("the backend is not told that the connection ends")
 		}
-	})), func(i *model.Ingress) { i.Policy.Proxying.CloseBackend = true })
+	})), func(i *model.Ingress) { i.EditPolicy().Proxying.CloseBackend = true })
 	if peers[w.get("http://x/")] = true; peers[w.get("http://x/")] {
 		t.Error("two requests have the same connection")
 	}

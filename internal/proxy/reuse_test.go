@@ -35,7 +35,7 @@ func TestNoRequestShowsInAnother(t *testing.T) {
 	}))
 	mirror := backend(t, func(_ http.ResponseWriter, r *http.Request) { pure("mirror", r); copies.Add(1) })
 	w.edit(func(e *model.Edit) { e.SetService(newService("mirror", mirror)) })
-	w.change(i, func(i *model.Ingress) { i.Policy.Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
 	var clients sync.WaitGroup
 	for n := range 8 {
 		c, random := w.client(n%4 == 3, nil), rand.New(rand.NewPCG(1, uint64(n)))

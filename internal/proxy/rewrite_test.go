@@ -30,7 +30,8 @@ func TestGroupsInAQueryAsInNginx(t *testing.T) {
 		w.change(w.serve(host, app), func(i *model.Ingress) {
 			i.Rules = []model.IngressRule{{Host: host,
 				Paths: []model.IngressPath{{Path: "/(.*)", Backend: model.IngressBackend{Service: host, Port: 80}}}}}
-			i.Policy, i.Regex = annotated(t, map[string]string{"rewrite-target": target}), true
+			i.SetPolicy(annotated(t, map[string]string{"rewrite-target": target}))
+			i.Regex = true
 		})
 		hosts[host] = fmt.Sprintf(`location ~* "^/(.*)" { rewrite "(?i)/(.*)" %s break; proxy_pass http://%s; }`, target, app)
 	}

@@ -108,7 +108,7 @@ func TestSatisfyAsInNginx(t *testing.T) {
 		if policy.Access != nil && policy.Access.Basic != nil {
 			policy.Access.Basic.Passwords = passwords
 		}
-		w.change(w.serve(host, app), func(i *model.Ingress) { i.Policy = policy })
+		w.change(w.serve(host, app), func(i *model.Ingress) { *i.EditPolicy() = policy })
 		hosts[host] = fmt.Sprintf(`location = /check { internal; proxy_pass http://%s; }
 			location @signin { return 302 /login; } location / { %s proxy_pass http://%s; }`, server, c.directives, app)
 	}
@@ -146,7 +146,7 @@ func TestASnippetPassesThePasswordOn(t *testing.T) {
 	})
 	policy.Access.Basic.Passwords = passwords
 	w := start(t, nil)
-	w.change(w.serve("x", app), func(i *model.Ingress) { i.Policy = policy })
+	w.change(w.serve("x", app), func(i *model.Ingress) { *i.EditPolicy() = policy })
 	original := nginx(t, map[string]string{"x": "location / {" + basic + snippet + "proxy_pass http://" + app + ";}"})
 	for name, addr := range map[string]string{"minato": w.plain, "nginx": original} {
 		if _, got := answerOf(t, addr, "x", "/", login("ada:secret")); got != "secret" {

@@ -48,7 +48,7 @@ func TestErrorsOfBackends(t *testing.T) {
 	w := start(t, nil)
 	release := make(chan struct{})
 	w.change(w.serve("slow", backend(t, func(http.ResponseWriter, *http.Request) { <-release })),
-		func(i *model.Ingress) { i.Policy.Upstream.Read = 150 * time.Millisecond })
+		func(i *model.Ingress) { i.EditPolicy().Upstream.Read = 150 * time.Millisecond })
 	defer close(release)
 	w.serve("none")
 	w.serve("dead", nobody(t))
@@ -102,7 +102,7 @@ func TestRedirectToHTTPS(t *testing.T) {
 	if got := w.get("https://x.example.com/"); got != "200 x" {
 		t.Errorf("over HTTPS: %s", got)
 	}
-	w.change(i, func(i *model.Ingress) { i.Policy.HTTPS = model.RedirectNever })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().HTTPS = model.RedirectNever })
 	if got := w.get("http://x.example.com/"); got != "200 x" {
 		t.Errorf("where the annotation forbids it: %s", got)
 	}
@@ -208,7 +208,7 @@ func TestLimitOfBodies(t *testing.T) {
 	if got := do(t, w.client(false, nil), "POST", "http://x/", body(3<<20)); got != "200 3145728 <nil>" {
 		t.Errorf("without a limit: %s", got)
 	}
-	w.change(i, func(i *model.Ingress) { i.Policy.MaxBody = 1000 })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().MaxBody = 1000 })
 	for name, c := range map[string]struct {
 		body io.Reader
 		want string
@@ -266,7 +266,7 @@ func TestASilentBackendGetsARequestOnce(t *testing.T) {
 			<-r.Context().Done()
 		}
 	}))
-	w.change(i, func(i *model.Ingress) { i.Policy.Upstream.Read = 200 * time.Millisecond })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Upstream.Read = 200 * time.Millisecond })
 	w.get("http://x/")
 	got := w.get("http://x/silent")
 	eventually(t, "a request", func() bool { return requests.Load() > 0 })

@@ -32,7 +32,7 @@ func waitingUploads(t *testing.T, protocol string, budget *connlimit.Budget) (c 
 	}), withHTTP3))
 	slow := s.serve("slow", backend(t, func(http.ResponseWriter, *http.Request) { asked.Add(1); <-t.Context().Done() }))
 	s.change(slow, func(i *model.Ingress) {
-		i.Policy = annotated(t, map[string]string{"auth-url": "http://slow.default.svc/"})
+		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://slow.default.svc/"})
 	})
 	c, _ = s.connectWith(t, protocol)
 	return c, func() *endlessBody {

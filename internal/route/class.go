@@ -115,6 +115,18 @@ func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts
 	return hosts
 }
 
+// Sharing returns an equal plan that uses the compiled Ingresses of other, so that a process holds them once. It
+// returns p if other is nil, or has planned other Ingresses or classes.
+func (p *Plan) Sharing(other *Plan) *Plan {
+	if other == nil || !p.snapshot.SameIngresses(other.snapshot) {
+		return p
+	}
+	out := *p
+	out.ingresses, out.classes = other.ingresses, other.classes
+	out.table = p.table.With(other.table.Port(ingress.HTTPPort)).With(other.table.Port(ingress.HTTPSPort))
+	return &out
+}
+
 // sameTables reports whether two plans have the same routes at all addresses.
 func (p *Plan) sameTables(o *Plan) bool {
 	return p.table.Equal(o.table) && maps.EqualFunc(p.classes, o.classes, func(a, b front) bool {

@@ -109,7 +109,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	main := e.Rule.Main()
 	e.Pool = p.Pool(main.ReadyPool(func(n table.PoolName) bool { return p.Pool(n).Ready() }))
 	defer func() { e.addConditions(parsed) }()
-	if instead := p.Pool(e.Rule.ErrorPool); !e.Pool.Ready() && instead != nil && instead.Ready() &&
+	if instead := p.Pool(e.Rule.ErrorPool.OrZero()); !e.Pool.Ready() && instead != nil && instead.Ready() &&
 		e.Rule.Policy.DefaultBackend.Service != "" {
 		e.Pool = instead
 	}
@@ -145,11 +145,11 @@ func (e *Explanation) addConditions(path table.Path) {
 	for _, b := range otherShares(e.Rule) {
 		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", b.Weight, e.Rule.TotalWeight(), b)
 	}
-	if e.Pool.Name == e.Rule.ErrorPool && policy.DefaultBackend.Service != "" {
+	if e.Pool.Name == e.Rule.ErrorPool.OrZero() && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)
 		return
 	}
-	if len(policy.Errors) > 0 && e.Rule.ErrorPool.IsZero() {
+	if len(policy.Errors) > 0 && e.Rule.ErrorPool == nil {
 		e.Outcome += fmt.Sprintf("; errors %s become error 404", policy.ErrorList())
 	} else if len(policy.Errors) > 0 {
 		e.Outcome += fmt.Sprintf("; errors %s are answered by %s", policy.ErrorList(), e.Rule.ErrorPool)

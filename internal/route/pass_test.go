@@ -11,7 +11,8 @@ import (
 // takeOver gives an Ingress one snippet, in a class that was taken over.
 func takeOver(i *model.Ingress, g *nginx.Global, name, snippet string) *model.Ingress {
 	s := nginx.ReadFor(g, i.Name.Namespace, map[string]string{nginx.Prefix + name: snippet})
-	i.Policy, i.Server.Snippet, i.Findings = s.Policy, s.Server, s.Findings
+	i.SetPolicy(s.Policy)
+	i.Server.Snippet, i.Findings = s.Server, s.Findings
 	i.Adopted, i.Controller = true, &g.Controller
 	return i
 }

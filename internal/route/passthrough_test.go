@@ -76,7 +76,7 @@ func TestPassthroughOpensNothing(t *testing.T) {
 		"a password for another Service":            {nil, password, "admin", "web"},
 	} {
 		root, admin := passing(newIngress(t, "a", "x Prefix / web")), newIngress(t, "b", "x Prefix /admin "+c.admins)
-		root.Policy.Access, admin.Policy.Access = c.root, c.admin
+		root.EditPolicy().Access, admin.EditPolicy().Access = c.root, c.admin
 		p := New(snapshot(root, admin))
 		if got := passed(p, "x"); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)

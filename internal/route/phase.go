@@ -36,7 +36,7 @@ func withdrawRule(r, next *table.Rule) *table.Rule {
 		return nil
 	case !next.Restricts():
 		return r
-	case next.Stops(), slices.Equal(r.Backends, next.Backends) && r.ErrorPool == next.ErrorPool && r.SameAuthPool(next):
+	case next.Stops(), r.SamePools(next):
 		return next // it needs no new pool
 	case r.Closed() || !next.Covers(r):
 		return r

@@ -265,7 +265,7 @@ func TestRedirectToHTTPS(t *testing.T) {
 		{model.RedirectNever, true, false}, {model.RedirectAlways, false, true},
 	} {
 		i := newIngress(t, "a", "x.example.com Prefix / web")
-		i.Policy.HTTPS = c.redirect
+		i.EditPolicy().HTTPS = c.redirect
 		if c.tls {
 			i.TLS = []model.IngressTLS{{Hosts: []string{"x.example.com"}}}
 		}
@@ -385,7 +385,7 @@ pool default/deep:80 forward
 func TestTextIsTheWholePlan(t *testing.T) {
 	i := newIngress(t, "a", "shop.example.com Prefix / web", "shop.example.com Exact /cart cart",
 		"*.example.com Prefix / web", "tls shop.example.com")
-	i.Policy.MaxBody = 1024
+	i.EditPolicy().MaxBody = 1024
 	i.TLS[0].Certificate, i.TLS[0].Secret = certificate("shop.example.com"), "shop"
 	s := snapshot(i, newIngress(t, "b", "default gone", "tls x.example.org")).With(func(e *model.Edit) {
 		e.DeleteService(model.ServiceName{Namespace: "default", Name: "gone"})

@@ -204,7 +204,7 @@ func someEdit(t *rapid.T, e *model.Edit) {
 			rapid.Bool().Draw(t, "has it") {
 			i.Rules = append(i.Rules, model.IngressRule{Host: alias, Alias: true})
 		}
-		i.Policy.Access = someAccess.Draw(t, "access")
+		i.EditPolicy().Access = someAccess.Draw(t, "access")
 		e.SetIngress(i)
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func answering(i *model.Ingress, status int) *model.Ingress {
-	i.Policy.Answer = &model.Answer{Status: status}
+	i.EditPolicy().Answer = &model.Answer{Status: status}
 	return i
 }
 
@@ -57,11 +57,11 @@ func TestAnAnswerWithAnUnknownExpressionClosesWhatItMayMatch(t *testing.T) {
 func TestAWeakerProtectionIsNoWayAroundAStrongerOne(t *testing.T) {
 	office := ranges("192.0.2.0/24")
 	health := newIngress(t, "b", "x Prefix /admin/health health")
-	health.Policy.Access = &model.Access{Allow: office}
+	health.EditPolicy().Access = &model.Access{Allow: office}
 	for want, allow := range map[string]bool{"admin": true, "400": false} {
 		admin := withPassword(newIngress(t, "a", "x Prefix /admin admin"))
 		if allow {
-			admin.Policy.Access.Allow = office
+			admin.EditPolicy().Access.Allow = office
 		}
 		p := New(snapshot(admin, health))
 		for _, path := range []string{"/admin/;/health", "/admin/health;x", "/admin//health"} {

@@ -19,7 +19,7 @@ func specific(i *model.Ingress) *model.Ingress {
 }
 
 func onlyFor(i *model.Ingress, clients string) *model.Ingress {
-	i.Policy.Access = &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix(clients)}}
+	i.EditPolicy().Access = &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix(clients)}}
 	return i
 }
 
@@ -91,7 +91,7 @@ func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 	longer := specific(taken("c", "(any) Prefix /admin. tenant"))
 	longer.Name.Namespace = "tenant"
 	certified := func(ca string, i *model.Ingress) *model.Ingress {
-		i.Policy.TLS = &model.TLSPolicy{
+		i.EditPolicy().TLS = &model.TLSPolicy{
 			Clients: &model.ClientAuth{Secret: model.ObjectName{Name: ca}, Mode: model.ClientRequired}}
 		return i
 	}

@@ -12,9 +12,9 @@ import (
 func rewriting(i *model.Ingress, parts ...string) *model.Ingress {
 	for n, p := range parts {
 		if n%2 == 0 {
-			i.Policy.Rewrite = append(i.Policy.Rewrite, model.TextPart{Literal: p})
+			i.EditPolicy().Rewrite = append(i.Policy().Rewrite, model.TextPart{Literal: p})
 		} else {
-			i.Policy.Rewrite = append(i.Policy.Rewrite, model.TextPart{Variable: p})
+			i.EditPolicy().Rewrite = append(i.Policy().Rewrite, model.TextPart{Variable: p})
 		}
 	}
 	return i
@@ -46,11 +46,11 @@ func TestSurprisesOfIngressNginx(t *testing.T) {
 
 func TestRedirectsApplyToPathsWithoutARule(t *testing.T) {
 	root := newIngress(t, "a", "x.example.com Prefix /app app")
-	root.Policy.AppRoot = "/app"
+	root.EditPolicy().AppRoot = "/app"
 	expressions := rewriting(newIngress(t, "a", "x.example.com Prefix /app(.*) app"), "/", "1")
-	expressions.Policy.AppRoot = "/app"
+	expressions.EditPolicy().AppRoot = "/app"
 	moved := newIngress(t, "a", "x.example.com")
-	moved.Policy.Answer = &model.Answer{Status: 301, Location: model.Text{{Literal: "https://example.org"}}}
+	moved.EditPolicy().Answer = &model.Answer{Status: 301, Location: model.Text{{Literal: "https://example.org"}}}
 	younger := newIngress(t, "b", "x.example.com Prefix / web")
 	for _, c := range []struct {
 		name        string
@@ -231,8 +231,9 @@ func TestCanaries(t *testing.T) {
 
 func TestExplainTellsOfDefaultBackendsAndMirrors(t *testing.T) {
 	i := newIngress(t, "a", "x Prefix / web")
-	i.Policy.DefaultBackend.Service, i.Policy.Errors = "errors", []int{404, 503}
-	i.Policy.Mirrors = []model.Mirror{{Server: "http://test"}}
+	policy := i.EditPolicy()
+	policy.DefaultBackend.Service, policy.Errors = "errors", []int{404, 503}
+	i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://test"}}
 	s := snapshot(i)
 	p := New(s)
 	if got := problems(p, "a"); !strings.Contains(got, "there is no Service default/errors") {
@@ -261,7 +262,7 @@ func TestExplainTellsOfDefaultBackendsAndMirrors(t *testing.T) {
 // TestTheClientCannotChooseWhoLetsItIn: with auth-url at "$host", and rules for every host, it would.
 func TestTheClientCannotChooseWhoLetsItIn(t *testing.T) {
 	i := newIngress(t, "a", "(any) Prefix / web", "x Prefix / web")
-	i.Policy.Access = &model.Access{External: &model.ExternalAuth{}}
+	i.EditPolicy().Access = &model.Access{External: &model.ExternalAuth{}}
 	p := New(snapshot(i))
 	if got := service(p, "evil.example.com", "/") + service(p, "x", "/"); got != "503web" {
 		t.Errorf("requests go to %s", got)
@@ -271,7 +272,7 @@ func TestTheClientCannotChooseWhoLetsItIn(t *testing.T) {
 // TestRestrictionsHoldForEveryReadingOfAPath is like the test for closed routes, with access control that works.
 func TestRestrictionsHoldForEveryReadingOfAPath(t *testing.T) {
 	i := newIngress(t, "a", "x Prefix /admin admin")
-	i.Policy.Access = &model.Access{Basic: &model.BasicAuth{}}
+	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{}}
 	p := New(snapshot(i, newIngress(t, "b", "x Prefix / web")))
 	for _, path := range []string{"/admin%2Fusers", "/admin;x=1", "/%2561dmin/x"} {
 		if got := service(p, "x", path); got != "admin" {

@@ -14,7 +14,7 @@ func withAlias(i *model.Ingress, alias string) *model.Ingress {
 }
 
 func withPassword(i *model.Ingress) *model.Ingress {
-	i.Policy.Access = &model.Access{Basic: &model.BasicAuth{Secret: "users"}}
+	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "users"}}
 	return i
 }
 
@@ -81,7 +81,7 @@ func TestAnAliasShowsNothingOfAForeignHost(t *testing.T) {
 
 func TestAppRootCountsForTheWholeHost(t *testing.T) {
 	app, deep := newIngress(t, "b", "x Prefix /app app"), newIngress(t, "c", "x Prefix /longer deep")
-	app.Policy.AppRoot, deep.Policy.AppRoot = "/app", "/longer"
+	app.EditPolicy().AppRoot, deep.EditPolicy().AppRoot = "/app", "/longer"
 	web := withAlias(newIngress(t, "a", "x Prefix / web"), "y")
 	for want, all := range map[string][]*model.Ingress{
 		"redirected (302) to /app ":    {web, app},
@@ -94,14 +94,14 @@ func TestAppRootCountsForTheWholeHost(t *testing.T) {
 			}
 		}
 	}
-	if web.Policy.AppRoot != "" {
+	if web.Policy().AppRoot != "" {
 		t.Error("the plan has changed an Ingress")
 	}
 }
 
 func TestSettingsOfAHostReachItsOtherIngresses(t *testing.T) {
 	web, secure := newIngress(t, "a", "x Prefix / web"), newIngress(t, "b", "x Prefix /secure secure")
-	secure.Policy.Upstream.Protocol = model.HTTPS
+	secure.EditPolicy().Upstream.Protocol = model.HTTPS
 	verifying := protected(newIngress(t, "c", "x Prefix /c c"), false)
 	verifying.Server.VerifiesBackends = true
 	p := New(snapshot(web, secure, verifying))
@@ -149,8 +149,9 @@ func TestChallengesGetNoRedirectAndNoAuthentication(t *testing.T) {
 	const acme = model.ACMEChallenge
 	i := withPassword(newIngress(t, "a", "x Prefix / web", "x Prefix "+acme+"/ solver",
 		"x Prefix "+acme+"/../../up up", "y Prefix / web", "tls x y"))
-	i.Policy.Access.Allow, i.Policy.Access.External = ranges("192.0.2.0/24"), &model.ExternalAuth{Host: "auth"}
-	i.Policy.HTTPS = model.RedirectAlways
+	policy := i.EditPolicy()
+	policy.Access.Allow, policy.Access.External = ranges("192.0.2.0/24"), &model.ExternalAuth{Host: "auth"}
+	i.EditPolicy().HTTPS = model.RedirectAlways
 	p := New(snapshot(i))
 	r := resultOf(t, p, "x"+acme+"/token")
 	if a := r.Rule.Policy.Access; r.RedirectsToHTTPS() || a.Basic != nil || a.External != nil || len(a.Allow) != 1 {

@@ -17,7 +17,8 @@ func annotate(i *model.Ingress, pairs ...string) *model.Ingress {
 		all[nginx.Prefix+pairs[n]] = pairs[n+1]
 	}
 	s := nginx.ReadFor(nil, i.Name.Namespace, all)
-	i.Policy, i.Regex, i.Server.Snippet = s.Policy, s.Regex, s.Server
+	i.SetPolicy(s.Policy)
+	i.Regex, i.Server.Snippet = s.Regex, s.Server
 	i.Protection, i.Findings = model.Protection{Annotations: s.Closed, Hosts: s.ClosesHosts}, s.Findings
 	return i
 }

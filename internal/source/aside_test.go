@@ -183,7 +183,7 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 	unread := func(b *source.Builder, o *networkingv1.Ingress) {
 		readIngress(b, o, panics[*networkingv1.Ingress, *model.Ingress])
 	}
-	annotation := planFails(func(i *model.Ingress) bool { return i.Policy.MaxBody > 0 })
+	annotation := planFails(func(i *model.Ingress) bool { return i.Policy().MaxBody > 0 })
 	path := planFails(func(i *model.Ingress) bool { return i.Rules[0].Paths[0].Path == "/admin" })
 	protected := shop("admin", "/admin", "proxy-body-size", "1m", "allowlist-source-range", "10.0.0.0/8")
 	open := shop("admin", "/admin", "proxy-body-size", "1m")

@@ -12,7 +12,7 @@ import (
 
 // authHeaderMap returns the ConfigMap with the headers for the server of auth-url; the zero value if there is none.
 func authHeaderMap(i *model.Ingress) model.ObjectName {
-	if a := i.Policy.Access; a != nil && a.External != nil {
+	if a := i.Policy().Access; a != nil && a.External != nil {
 		return a.External.HeaderMap
 	}
 	return model.ObjectName{}
@@ -35,7 +35,7 @@ func (w *world) joinAuthHeaders(i *model.Ingress) {
 			fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.Prefix, name, err))
 		return
 	}
-	access, external := *i.Policy.Access, *i.Policy.Access.External
+	access, external := *i.Policy().Access, *i.Policy().Access.External
 	external.Set = append(headers, external.Set...)
-	i.Policy.Access, access.External = &access, &external
+	i.EditPolicy().Access, access.External = &access, &external
 }

@@ -35,7 +35,7 @@ func TestHeadersForTheServerOfAuthURL(t *testing.T) {
 		setMap(b, c.exists, c.data)
 		i := b.Current().Ingress(site)
 		got := strings.Join(i.Protection.Annotations, " ")
-		for _, h := range i.Policy.Access.External.Set {
+		for _, h := range i.Policy().Access.External.Set {
 			got += fmt.Sprintf("%s: %s", h.Name, h.Value)
 		}
 		if !strings.Contains(got, c.want) || i.Protection.Wanted() == strings.HasPrefix(c.want, "X-") {

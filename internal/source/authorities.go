@@ -67,11 +67,11 @@ func parsePEM[T any](text []byte, parse func(der []byte) (T, error)) (all []T, e
 
 // joinTLS gives an Ingress the CAs for its clients and its backends.
 func (w *world) joinTLS(i *model.Ingress) {
-	if i.Policy.TLS == nil {
+	if i.Policy().TLS == nil {
 		return
 	}
-	p := *i.Policy.TLS
-	i.Policy.TLS = &p
+	p := *i.Policy().TLS
+	i.EditPolicy().TLS = &p
 	if p.Clients != nil {
 		w.joinClientCAs(i)
 	}
@@ -93,7 +93,7 @@ func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.
 		return nil, nil, nil
 	}
 	if w.Secrets.known[name] == nil {
-		i.Policy.TLS.ByName = append(slices.Clip(i.Policy.TLS.ByName), name)
+		i.EditPolicy().TLS.ByName = append(slices.Clip(i.Policy().TLS.ByName), name)
 	}
 	s := w.secret(name)
 	if s.authorities == nil {
@@ -114,18 +114,18 @@ func closeForSecret(i *model.Ingress, annotation string, secret model.ObjectName
 
 // joinClientCAs closes the hosts of an Ingress if its CAs cannot be used.
 func (w *world) joinClientCAs(i *model.Ingress) {
-	a := *i.Policy.TLS.Clients
-	i.Policy.TLS.Clients = &a
+	a := *i.Policy().TLS.Clients
+	i.EditPolicy().TLS.Clients = &a
 	var err error
 	if a.Authorities, _, err = w.authoritiesFor(i, a.Secret); err != nil {
 		closeForSecret(i, "auth-tls-secret", a.Secret, err)
-		i.Protection.Hosts, i.Policy.TLS.Clients = true, nil
+		i.Protection.Hosts, i.EditPolicy().TLS.Clients = true, nil
 	}
 }
 
 func (w *world) joinBackendSecret(i *model.Ingress) {
-	b, adopted := *i.Policy.TLS.Backends, i.Controller != nil
-	i.Policy.TLS.Backends = &b
+	b, adopted := *i.Policy().TLS.Backends, i.Controller != nil
+	i.EditPolicy().TLS.Backends = &b
 	var err error
 	b.Authorities, b.Client, err = w.authoritiesFor(i, b.Secret)
 	switch onlyKey := errors.Is(err, errNoCAs) && b.Client != nil; {
@@ -136,12 +136,12 @@ func (w *world) joinBackendSecret(i *model.Ingress) {
 			"Secret %s has no key ca.crt", b.Secret))
 	case adopted || b.Verify:
 		closeForSecret(i, "proxy-ssl-secret", b.Secret, err)
-		i.Policy.TLS.Backends = nil
+		i.EditPolicy().TLS.Backends = nil
 		return
 	default:
 		i.Findings.Add(model.SecretUnusable.Findingf("backends get no client certificate, because Secret %s "+
 			"cannot be used (%v)", b.Secret, err))
-		i.Policy.TLS.Backends = nil
+		i.EditPolicy().TLS.Backends = nil
 	}
 	i.Server.VerifiesBackends = false // it would close the other Ingresses of the hosts
 }

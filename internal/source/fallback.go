@@ -176,7 +176,7 @@ func fallbacksForUnplanned(p model.Part, newest, good *model.Snapshot) []fallbac
 		}
 	case model.IngressPart:
 		i, last := newest.Ingress(p.Name), good.Ingress(p.Name)
-		if i == nil || !i.Restricts() && i.Policy.Answer == nil {
+		if i == nil || !i.Restricts() && i.Policy().Answer == nil {
 			break
 		}
 		all := []fallback{closed(ingress.ClosedPaths(i), pathsClosed), closed(ingress.ClosedHosts(i), hostsClosed)}

@@ -54,7 +54,7 @@ func HeaderMap(i *model.Ingress) []model.ObjectName {
 	if i == nil {
 		return nil
 	}
-	return references(i, i.HeaderMap, authHeaderMap(i))
+	return references(i, i.Policy().HeaderMap, authHeaderMap(i))
 }
 
 // standardHeaders are patterns of headers that are meant for responses, and so are no secrets. A ConfigMap may also
@@ -67,12 +67,12 @@ const standardHeaders = "access-control-* cache-control clear-site-data content-
 // joinHeaders adds the headers of the ConfigMap that an Ingress names. If it is in another namespace, the Ingress must
 // not show what else it contains.
 func (w *world) joinHeaders(i *model.Ingress) {
-	if i.HeaderMap == (model.ObjectName{}) {
+	if i.Policy().HeaderMap == (model.ObjectName{}) {
 		return
 	}
-	found := cmp.Or(w.Headers.known[i.HeaderMap], NoHeaders(i.HeaderMap, nil))
+	found := cmp.Or(w.Headers.known[i.Policy().HeaderMap], NoHeaders(i.Policy().HeaderMap, nil))
 	headers, problem := found.headers, found.problem
-	if i.HeaderMap.Namespace != i.Name.Namespace {
+	if i.Policy().HeaderMap.Namespace != i.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
 			return !ingress.MatchesAny(standardHeaders, strings.ToLower(h.Name))
 		})
@@ -80,13 +80,13 @@ func (w *world) joinHeaders(i *model.Ingress) {
 			problem = "only standard ones are used of a ConfigMap in another namespace"
 		}
 	}
-	i.Policy.ResponseHeaders = slices.Concat(i.Policy.ResponseHeaders, headers)
+	i.EditPolicy().ResponseHeaders = slices.Concat(i.Policy().ResponseHeaders, headers)
 	if problem != "" {
-		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", i.HeaderMap, problem))
+		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", i.Policy().HeaderMap, problem))
 	}
 	unlisted := func(name string) bool { return !slices.Contains(i.Controller.Headers.Allowed, name) }
 	if i.Controller != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
 		i.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its key "+
-			"global-allowed-response-headers lacks a header of ConfigMap %s", i.HeaderMap))
+			"global-allowed-response-headers lacks a header of ConfigMap %s", i.Policy().HeaderMap))
 	}
 }

@@ -63,7 +63,7 @@ func (a adoption) outcome(t *testing.T) string {
 	case i.Protection.Wanted():
 		return "closed"
 	default:
-		all := strings.Fields(strings.Join(i.Policy.Attributes(), " ") + " " + i.Policy.Upstream.String())
+		all := strings.Fields(strings.Join(i.Policy().Attributes(), " ") + " " + i.Policy().Upstream.String())
 		return strings.Join(append([]string{"open"}, all...), " ")
 	}
 }
@@ -217,7 +217,7 @@ func TestAnIngressFollowsTheSecretOfAnAnnotationWithAnotherPrefix(t *testing.T) 
 		b.Passwords.Set(source.Passwords(&corev1.Secret{Data: map[string][]byte{"auth": []byte("ada:{PLAIN}secret")},
 			ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
 	})
-	if i := b.Current().Ingress(site); i.Protection.Wanted() || !i.Policy.Access.Basic.Passwords.Match("ada", "secret") {
+	if i := b.Current().Ingress(site); i.Protection.Wanted() || !i.Policy().Access.Basic.Passwords.Match("ada", "secret") {
 		t.Errorf("with the Secret: %v", i.Protection)
 	}
 }

@@ -156,9 +156,12 @@ func (w *world) joinController(i *model.Ingress) {
 	if c.settings == nil {
 		return
 	}
-	var closed []string
 	i.Controller = &c.settings.Controller
-	if i.Policy.Access, closed = c.settings.Inherit(i.Policy.Access, i.Overrides); len(closed) > 0 {
+	access, closed := c.settings.Inherit(i.Policy().Access, i.Overrides)
+	if access != i.Policy().Access {
+		i.EditPolicy().Access = access
+	}
+	if len(closed) > 0 {
 		where := "its class"
 		if c.global != nil {
 			where = "ConfigMap " + c.global.ConfigMap.String()
@@ -170,7 +173,7 @@ func (w *world) joinController(i *model.Ingress) {
 		return
 	}
 	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
-	if a, e := i.Policy.Access, i.Controller.Edge; a != nil && len(a.Allow)+len(a.Deny) > 0 && e.RealIP &&
+	if a, e := i.Policy().Access, i.Controller.Edge; a != nil && len(a.Allow)+len(a.Deny) > 0 && e.RealIP &&
 		slices.ContainsFunc(e.Trusted, everybody) {
 		i.Findings.Add(model.ProtectionWeak.Sharedf("as in ingress-nginx, any client can pass its lists of addresses with "+
 			"the header %s; set proxy-real-ip-cidr to the addresses of the proxies in front", e.ForHeader))

@@ -86,7 +86,7 @@ func listMaps(b *source.Builder, maps ...*corev1.ConfigMap) string {
 	if i.Protection.Wanted() {
 		return fmt.Sprint("closed ", i.Protection.Annotations, i.Protection.Controller)
 	}
-	return strings.Join(i.Policy.Attributes(), " ")
+	return strings.Join(i.Policy().Attributes(), " ")
 }
 
 // check compares with the attributes of an open Ingress, or with "closed" and a part of the reason.

@@ -216,7 +216,7 @@ func CertificateSecrets(i *model.Ingress) (all []model.ObjectName) {
 	if i == nil {
 		return nil
 	}
-	if p := i.Policy.TLS; p != nil {
+	if p := i.Policy().TLS; p != nil {
 		all = slices.Clone(p.ByName)
 	}
 	for _, t := range i.TLS {

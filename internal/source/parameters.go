@@ -132,7 +132,9 @@ func (w *world) joinParameters(i *model.Ingress) {
 	if i.Parameters = c; c == nil {
 		return
 	}
-	i.Policy.Upstream = i.Policy.Upstream.OrTimeouts(c.BackendTimeouts())
+	if u := i.Policy().Upstream.OrTimeouts(c.BackendTimeouts()); u != i.Policy().Upstream {
+		i.EditPolicy().Upstream = u
+	}
 	i.Findings.Add(c.Findings...)
 	if len(c.Unprotected) > 0 {
 		i.Protection.Controller = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s", i.Class,

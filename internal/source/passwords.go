@@ -114,11 +114,11 @@ func (p *PasswordObject) equal(o *PasswordObject) bool {
 
 // joinPasswords gives an Ingress the users of its Secret. Without them, the Ingress is closed.
 func (w *world) joinPasswords(i *model.Ingress) {
-	if i.Policy.Access == nil || i.Policy.Access.Basic == nil {
+	if i.Policy().Access == nil || i.Policy().Access.Basic == nil {
 		return
 	}
-	access, basic := *i.Policy.Access, *i.Policy.Access.Basic
-	i.Policy.Access, access.Basic = &access, &basic
+	access, basic := *i.Policy().Access, *i.Policy().Access.Basic
+	i.EditPolicy().Access, access.Basic = &access, &basic
 	name := model.ObjectName{Namespace: i.Name.Namespace, Name: basic.Secret}
 	s := cmp.Or(w.Passwords.known[name], NoPasswords(name, nil))
 	found := s.file
@@ -137,8 +137,8 @@ func (w *world) joinPasswords(i *model.Ingress) {
 // PasswordSecret returns the Secret with the users for the basic authentication of an Ingress, if it needs one. The
 // Ingress may be nil.
 func PasswordSecret(i *model.Ingress) []model.ObjectName {
-	if i == nil || i.Policy.Access == nil || i.Policy.Access.Basic == nil {
+	if i == nil || i.Policy().Access == nil || i.Policy().Access.Basic == nil {
 		return nil
 	}
-	return references(i, model.ObjectName{Namespace: i.Name.Namespace, Name: i.Policy.Access.Basic.Secret})
+	return references(i, model.ObjectName{Namespace: i.Name.Namespace, Name: i.Policy().Access.Basic.Secret})
 }

@@ -22,7 +22,7 @@ const (
 func protectedBy(t *testing.T, kind string, data map[string]string) *model.Ingress {
 	t.Helper()
 	i := newIngress("site", "")
-	i.Policy.Access = &model.Access{Basic: &model.BasicAuth{Secret: "users", Map: kind == "auth-map"}}
+	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "users", Map: kind == "auth-map"}}
 	b := withIngresses(nil, i)
 	if got := b.Current().Ingress(site); !got.Protection.Wanted() {
 		t.Error("without its Secret, the Ingress is open")
@@ -61,7 +61,7 @@ func TestPasswords(t *testing.T) {
 		"a byte order mark":     {kind: "auth-file", data: file("\ufeffada:" + sha1), warning: "byte order mark"},
 	} {
 		i := protectedBy(t, c.kind, c.data)
-		p := i.Policy.Access.Basic.Passwords
+		p := i.Policy().Access.Basic.Passwords
 		if p.Match("ada", "secret") != c.open || i.Protection.Wanted() != c.closed {
 			t.Errorf("%s: ada may log in: %t, closed because of %q", name, p.Match("ada", "secret"), i.Protection.Annotations)
 		}
@@ -75,7 +75,7 @@ func TestPasswords(t *testing.T) {
 				t.Errorf("%s: a wrong password is accepted", name)
 			}
 		}
-		if shown := fmt.Sprintf("%+v %#v", i.Policy.Access.Basic, *i); strings.Contains(shown, sha1) {
+		if shown := fmt.Sprintf("%+v %#v", i.Policy().Access.Basic, *i); strings.Contains(shown, sha1) {
 			t.Errorf("%s: a hash is in %s", name, shown)
 		}
 	}
@@ -83,14 +83,14 @@ func TestPasswords(t *testing.T) {
 
 func TestAChangedPasswordHoldsAtOnce(t *testing.T) {
 	i := newIngress("site", "")
-	i.Policy.Access = &model.Access{Basic: &model.BasicAuth{Secret: "users", Map: true}}
+	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "users", Map: true}}
 	b := withIngresses(nil, i)
 	for _, hash := range []string{sha1, "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="} { // of "secret" and of "password"
 		b.Update(func(t *source.Batch) {
 			t.Passwords.Set(source.Passwords(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "users"},
 				Data: map[string][]byte{"ada": []byte(hash)}}))
 		})
-		p := b.Current().Ingress(site).Policy.Access.Basic.Passwords
+		p := b.Current().Ingress(site).Policy().Access.Basic.Passwords
 		if p.Match("ada", "secret") != (hash == sha1) || p.Match("ada", "password") == (hash == sha1) {
 			t.Errorf("not the password of %s", hash)
 		}
@@ -100,13 +100,13 @@ func TestAChangedPasswordHoldsAtOnce(t *testing.T) {
 // TestIngressesWaitForTheirHeaders: otherwise, the first responses of a new process would lack them.
 func TestIngressesWaitForTheirHeaders(t *testing.T) {
 	i := newIngress("site", "")
-	i.HeaderMap = model.ObjectName{Namespace: "default", Name: "security"}
+	i.EditPolicy().HeaderMap = model.ObjectName{Namespace: "default", Name: "security"}
 	b := withIngresses(nil, i)
 	if b.Current().IngressesKnown {
 		t.Error("the Ingress is served before its headers are known")
 	}
 	b.Update(func(t *source.Batch) {
-		t.Headers.Set(source.NoHeaders(i.HeaderMap, nil))
+		t.Headers.Set(source.NoHeaders(i.Policy().HeaderMap, nil))
 	})
 	if !b.Current().IngressesKnown {
 		t.Error("the Ingress still waits for its headers, although there are none")

@@ -62,7 +62,7 @@ func (p Policy) placeIngress(i *model.Ingress) {
 	if p.placement(class) == model.AtOwnAddress {
 		i.OwnAddress = class
 	}
-	if a := i.Policy.Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && i.Controller != nil &&
+	if a := i.Policy().Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && i.Controller != nil &&
 		p.missesProxyProtocol(i.Controller) {
 		i.Protection.Controller = append(slices.Clip(i.Protection.Controller),
 			"its lists of addresses would see the load balancer and not the client: "+p.noProxyProtocol(class))

@@ -36,14 +36,14 @@ func referencesOf(i *model.Ingress) []reference {
 			all = append(all, reference{toCertificate, beside(t.Secret)})
 		}
 	}
-	for _, name := range i.Policy.TLS.Secrets() {
+	for _, name := range i.Policy().TLS.Secrets() {
 		all = append(all, reference{toCertificate, name})
 	}
-	if a := i.Policy.Access; a != nil && a.Basic != nil {
+	if a := i.Policy().Access; a != nil && a.Basic != nil {
 		all = append(all, reference{toPasswords, beside(a.Basic.Secret)})
 	}
-	if i.HeaderMap != (model.ObjectName{}) {
-		all = append(all, reference{toHeaders, i.HeaderMap})
+	if i.Policy().HeaderMap != (model.ObjectName{}) {
+		all = append(all, reference{toHeaders, i.Policy().HeaderMap})
 	}
 	if name := authHeaderMap(i); name != (model.ObjectName{}) {
 		all = append(all, reference{toHeaders, name})

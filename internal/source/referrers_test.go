@@ -14,14 +14,15 @@ func TestAChangedObjectIsFollowedToItsReferrersOnly(t *testing.T) {
 	withTLS := func(n, secret string) *model.Ingress {
 		return &model.Ingress{Name: name(n), TLS: []model.IngressTLS{{Secret: secret}}}
 	}
+	headers, password := &model.Ingress{Name: name("headers")}, &model.Ingress{Name: name("password")}
+	headers.EditPolicy().HeaderMap = name("shared")
+	password.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "shared"}}
 	w := newWorld()
 	w.Policy.DefaultCertificate = name("fallback")
 	w.Ingresses.Replace([]*model.Ingress{
 		withTLS("tls", "shared"), withTLS("moved", "shared"), withTLS("deleted", "shared"), withTLS("unnamed", ""),
 		{Name: name("class"), Class: "shared"}, {Name: name("field"), OtherClass: "shared"},
-		{Name: name("headers"), HeaderMap: name("shared")},
-		{Name: name("password"),
-			Policy: model.RoutePolicy{Access: &model.Access{Basic: &model.BasicAuth{Secret: "shared"}}}},
+		headers, password,
 	})
 	w.staleIngresses()
 	w.Ingresses.Set(withTLS("moved", "own"))

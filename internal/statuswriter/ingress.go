@@ -40,6 +40,8 @@ type IngressConfig struct {
 	Changed      <-chan struct{} // receives when a result of Listening or HostPorts has changed
 	Pods         *IngressPods    // nil: the proxies run in the namespaces of the nodes
 	Settle       time.Duration   // how long a problem must last before it is reported; 2 s if left out
+	// Proxy returns the plan of a proxy in this process, with which the writer shares memory. It may be nil.
+	Proxy func() *routes.Plan
 }
 
 // IngressWriter writes the addresses of the HTTP proxies into the status of every Ingress of minato, records Events
@@ -114,7 +116,7 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) (after time.Duration, err error) {
 	w.problems.Pause(true) // many statuses take longer than Settle
 	defer w.problems.Pause(false)
-	w.plan = w.plan.Next(s)
+	w.follow(s)
 	w.logClasses(s)
 	if w.cfg.Pods != nil {
 		return w.roundForPods(ctx, s, due)
@@ -147,6 +149,15 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 	}
 	w.report(s, at)
 	return wait, errors.Join(append(errs, err)...)
+}
+
+// follow plans the Ingresses of a snapshot, but not its routes.
+func (w *IngressWriter) follow(s *model.Snapshot) {
+	only := *s
+	only.GatewayAPI.Routes = model.Empty().GatewayAPI.Routes
+	if w.plan = w.plan.Next(&only); w.cfg.Proxy != nil {
+		w.plan = w.plan.Sharing(w.cfg.Proxy())
+	}
 }
 
 // locateShared returns the address that classes share. wait is how long a load balancer still has to give one.

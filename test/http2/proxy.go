@@ -64,7 +64,7 @@ func oneIngress(backend netip.AddrPort, protocol model.UpstreamProtocol) *model.
 		Backends: []model.Backend{{Addr: backend, Protocol: model.TCP, Ready: true, Serving: true}}}
 	ingress := &model.Ingress{Name: model.IngressName{Namespace: "default", Name: "web"}, Served: true,
 		Default: &model.IngressBackend{Service: name.Name, Port: 80}}
-	ingress.Policy.Upstream.Protocol = protocol
+	ingress.EditPolicy().Upstream.Protocol = protocol
 	return model.Empty().With(func(e *model.Edit) {
 		e.SetComplete()
 		e.SetIngressesKnown()

@@ -35,11 +35,11 @@ func (s *successor) sharedBackends() map[model.IngressName]model.Finding {
 	}
 	found := map[model.IngressName]model.Finding{}
 	for b, all := range uses {
-		first := all[max(0, slices.IndexFunc(all, func(u use) bool { return u.Policy.Affinity != nil }))]
+		first := all[max(0, slices.IndexFunc(all, func(u use) bool { return u.Policy().Affinity != nil }))]
 		if !slices.ContainsFunc(all, func(u use) bool {
 			return !reflect.DeepEqual(canaries[u.at], canaries[first.at]) ||
-				!slices.Equal(u.Policy.HashBy, first.Policy.HashBy) ||
-				u.Policy.Affinity != nil && *u.Policy.Affinity != *first.Policy.Affinity
+				!slices.Equal(u.Policy().HashBy, first.Policy().HashBy) ||
+				u.Policy().Affinity != nil && *u.Policy().Affinity != *first.Policy().Affinity
 		}) {
 			continue
 		}

@@ -46,7 +46,7 @@ func replaceError(x *exchange) {
 		x.source == fromBackend && x.policy.OwnErrorsOnly {
 		return
 	}
-	pool := x.routes.Pools.Get(x.rule.ErrorPool)
+	pool := x.routes.Pools.Get(x.rule.ErrorPool.OrZero())
 	if !pool.Ready() {
 		if x.class != nil && x.policy.DefaultBackend.Service == "" { // ingress-nginx has a default backend of its own
 			x.refuse(http.StatusNotFound, "There is no page for this error.")

@@ -43,7 +43,7 @@ func choosePool(x *exchange) bool {
 	if x.pool = pools.Get(b.ReadyPool(func(n table.PoolName) bool { return pools.Get(n).Ready() })); x.pool.Ready() {
 		return false
 	}
-	if instead := pools.Get(x.rule.ErrorPool); x.policy.DefaultBackend.Service != "" && instead.Ready() {
+	if instead := pools.Get(x.rule.ErrorPool.OrZero()); x.policy.DefaultBackend.Service != "" && instead.Ready() {
 		x.pool, x.failure = instead, http.StatusServiceUnavailable
 		return false
 	}

@@ -115,7 +115,7 @@ func (r *report) serverName() string {
 // upstreamName returns the name that ingress-nginx gives to the backends of the rule.
 func (r *report) upstreamName() string {
 	switch {
-	case !r.matched(), r.rule.Default && r.rule.Pool().IsZero(), r.failure != 0 && (r.rule.ErrorPool.IsZero() ||
+	case !r.matched(), r.rule.Default && r.rule.Pool().IsZero(), r.failure != 0 && (r.rule.ErrorPool == nil ||
 		r.rule.ErrorPool.Service == r.class.Flags.DefaultBackend):
 		return "upstream-default-backend"
 	case r.failure != 0:

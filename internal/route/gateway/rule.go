@@ -11,16 +11,13 @@ import (
 // invalid is the status for the requests of a rule or a backend that cannot be applied.
 const invalid = 500
 
-// noPolicy is the policy of a rule that cannot be applied.
-var noPolicy = new(model.RoutePolicy)
-
 // compile returns a rule of the table for each match of a route. g may be nil.
 func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 	for i := range r.Rules {
 		rule := &r.Rules[i]
 		base := table.Rule{Source: r.Ref, Index: i, Policy: rule.Policy, CookiePath: "/"}
 		if rule.Problem != "" {
-			base.Policy, base.Backends = noPolicy, []table.Backend{{Weight: 1, Source: r.Ref, Status: invalid}}
+			base.Policy, base.Backends = model.DefaultPolicy, []table.Backend{{Weight: 1, Source: r.Ref, Status: invalid}}
 		} else {
 			to := upstreamOf(g, rule.Policy)
 			base.Backends, base.Mirrors = backends(r.Ref, rule.Backends, to), mirrors(rule.Mirrors, to)

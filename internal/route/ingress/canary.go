@@ -21,7 +21,7 @@ func (h *host) addCanary(i *model.Ingress) {
 		for _, p := range claimed.Paths {
 			wanted := bareRule(i)
 			p.Type = h.typeOf(i, p, h.regex)
-			wanted.Policy, wanted.AnswerProtects = &i.Policy, i.Policy.Answer != nil
+			wanted.Policy, wanted.AnswerProtects = i.Policy(), i.Policy().Answer != nil
 			if wanted.setPath(p, h.regex) != "" {
 				continue
 			}
@@ -52,7 +52,7 @@ func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) 
 	total := max(c.Total, 1)
 	backends := func(weight int) []table.Backend {
 		return []table.Backend{{Pool: mainPool, Weight: total - weight, Source: main.Source},
-			{Pool: pool, Weight: weight, Source: Ref(canary.Name), Fallback: mainPool}}
+			{Pool: pool, Weight: weight, Source: Ref(canary.Name), Fallback: mainPool.OrNil()}}
 	}
 	main.Backends = backends(min(c.Weight, total))
 	wish := func(when table.Condition, weight int) {

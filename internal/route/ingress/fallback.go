@@ -13,7 +13,7 @@ func (h *host) addDefault(i *model.Ingress, rules []claimedRule) {
 	switch {
 	case i.Default == nil || !hasRules(i, h.key) || h.yieldsToCatchAll(i):
 		return
-	case len(i.Rules) == 0 && i.Policy.Answer != nil:
+	case len(i.Rules) == 0 && i.Policy().Answer != nil:
 		h.unlike(i, "ignores the redirect of an Ingress without rules")
 	case len(i.Rules) == 0:
 	case h.key == "":
@@ -44,7 +44,7 @@ func (h *host) addClassDefault(rules []claimedRule) {
 		return
 	}
 	i := rules[0].ingress
-	if i.Controller == nil || i.Policy.Answer != nil {
+	if i.Controller == nil || i.Policy().Answer != nil {
 		return
 	}
 	if i.Controller.Flags.DefaultBackend.Name == "" {
@@ -60,8 +60,8 @@ func (h *host) addClassDefault(rules []claimedRule) {
 
 // notFoundRule ends with error 404, after the redirect to HTTPS, the limits and the access control of an Ingress.
 func notFoundRule(i *model.Ingress, host string) *rule {
-	r, p := newRule(i, model.IngressBackend{}, host), &i.Policy
-	r.Default, r.Backends, r.ErrorPool = true, []table.Backend{{Weight: 1}}, table.PoolName{}
+	r, p := newRule(i, model.IngressBackend{}, host), i.Policy()
+	r.Default, r.Backends, r.ErrorPool = true, []table.Backend{{Weight: 1}}, nil
 	r.Policy = &model.RoutePolicy{HTTPS: p.HTTPS, Proxying: p.Proxying, CORS: p.CORS, Unlogged: p.Unlogged,
 		ResponseHeaders: p.ResponseHeaders, Snippet: p.Snippet, Limits: p.Limits}
 	if !r.Closed() {

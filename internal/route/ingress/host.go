@@ -221,7 +221,7 @@ func (h *host) addRoot(rules []claimedRule) {
 		if !r.Policy.Snippet.Refuses() {
 			return
 		}
-		r.Backends, r.ErrorPool = nil, table.PoolName{}
+		r.Backends, r.ErrorPool = nil, nil
 		r.changePolicy(func(p *model.RoutePolicy) {
 			p.Answer = &model.Answer{Status: 404, Late: r.of.Adopted}
 			if !p.Answer.Late && len(p.Snippet.Passes) == 0 { // their servers need its protection

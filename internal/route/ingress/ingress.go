@@ -96,6 +96,7 @@ func (c *Compiled) Next(changes []model.IngressChange) (next *Compiled, hosts []
 
 func (c *Compiled) compile(key string, all []*model.Ingress) (*table.Host, *report) {
 	h, r := c.compileReading(key, all, false)
+	slices.SortFunc(r.uses, ruleUse.compare)
 	if r.twoReadings {
 		second, _ := c.compileReading(key, all, true)
 		r.addOwnReading(h, second)

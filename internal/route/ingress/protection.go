@@ -26,7 +26,7 @@ func ClosedBy(p model.Protection, passthrough bool) model.Finding {
 	reasons, fix := slices.Clip(p.Controller), ""
 	if len(p.Annotations) > 0 {
 		whose := ""
-		if p.From != (model.IngressName{}) {
+		if p.From != nil {
 			whose = " of Ingress " + p.From.String()
 		}
 		reasons = append(reasons, fmt.Sprintf("minato cannot give the protection that these annotations%s ask for: %s",

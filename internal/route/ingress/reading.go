@@ -86,7 +86,7 @@ func byNginxAge(a, b *model.Ingress) int {
 }
 
 func asksForRegex(i *model.Ingress, path string) bool {
-	return i.Regex || rewrites(i.Policy.Rewrite, path)
+	return i.Regex || rewrites(i.Policy().Rewrite, path)
 }
 
 // catchAllOf returns the Ingress without rules whose default backend ingress-nginx uses; nil if there is none.

@@ -22,7 +22,7 @@ func (r *rule) redirectToHost(host string) {
 func (r *rule) redirectToPath(path string) {
 	to := model.Text{literal(table.Escape(path)), variable("is_args"), variable("args")}
 	r.redirect(301, append(model.Text{variable("http_host")}, to...)...)
-	if relative := r.of.Policy.Proxying.RelativeRedirects; relative || r.of.Controller != nil {
+	if relative := r.of.Policy().Proxying.RelativeRedirects; relative || r.of.Controller != nil {
 		r.Policy.Answer.Location, r.Policy.Proxying.RelativeRedirects = to, relative
 	}
 }

@@ -24,9 +24,9 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(i.Protection, false).String()))
 	}
 	for key := range hostKeys(i) {
-		if host, _ := c.reports.Get(key); host != nil && host.byIngress[i.Name] != nil {
-			part := host.byIngress[i.Name]
-			out.Findings, out.Pools = append(out.Findings, part.Findings...), append(out.Pools, part.Pools...)
+		if host, _ := c.reports.Get(key); host != nil {
+			out.Findings = append(out.Findings, host.findings[i.Name]...)
+			out.Pools = append(out.Pools, host.poolsOf(i.Name)...)
 		}
 	}
 	return out
@@ -66,8 +66,9 @@ type report struct {
 	name        string              // of the host, as the rules have it
 	owner       model.IngressName   // the host belongs to its namespace; empty if it belongs to nobody
 	refused     []model.IngressName // Ingresses of other namespaces with rules for it
-	byIngress   map[model.IngressName]*Report
-	twoReadings bool // see reading.go
+	findings    map[model.IngressName]model.Findings
+	uses        []ruleUse // sorted by Ingress when the host is compiled
+	twoReadings bool      // see reading.go
 }
 
 func (r *report) title() string {
@@ -77,30 +78,46 @@ func (r *report) title() string {
 	return "host " + r.name
 }
 
-func (r *report) part(i model.IngressName) *Report {
-	if r.byIngress == nil {
-		r.byIngress = map[model.IngressName]*Report{}
-	}
-	if r.byIngress[i] == nil {
-		r.byIngress[i] = &Report{}
-	}
-	return r.byIngress[i]
-}
-
 func (r *report) note(i model.IngressName, f model.Finding) {
+	if r.findings == nil {
+		r.findings = map[model.IngressName]model.Findings{}
+	}
 	// All rules of a closed Ingress have the same finding. Other duplicates are rare, and Plan.Findings removes them.
-	if part := r.part(i); len(part.Findings) == 0 || part.Findings[len(part.Findings)-1] != f {
-		part.Findings = append(part.Findings, f)
+	if all := r.findings[i]; len(all) == 0 || all[len(all)-1] != f {
+		r.findings[i] = append(all, f)
 	}
 }
 
-// addRule records the pools of a finished rule, and whether it is closed.
+// ruleUse is a rule in which an Ingress names a pool.
+type ruleUse struct {
+	by   model.IngressName
+	rule *table.Rule
+}
+
+func (u ruleUse) compare(o ruleUse) int { return u.by.Compare(o.by) }
+
+// addRule records who names the pools of a finished rule, and whether it is closed.
 func (r *report) addRule(rule *table.Rule) {
 	if rule.Closed() { // by its own or another Ingress's annotations
 		r.note(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.ClosedBecause))
 	}
-	for _, use := range rule.Pools() {
-		part := r.part(use.Source.ObjectName)
-		part.Pools = append(part.Pools, use.Pool)
+	first := len(r.uses)
+	for _, pool := range rule.Pools() {
+		if use := (ruleUse{pool.Source.ObjectName, rule}); !slices.Contains(r.uses[first:], use) {
+			r.uses = append(r.uses, use)
+		}
 	}
+}
+
+// poolsOf returns the pools that an Ingress names for the host.
+func (r *report) poolsOf(i model.IngressName) (all []table.PoolName) {
+	at, _ := slices.BinarySearchFunc(r.uses, ruleUse{by: i}, ruleUse.compare)
+	for ; at < len(r.uses) && r.uses[at].by == i; at++ {
+		for _, use := range r.uses[at].rule.Pools() {
+			if use.Source.ObjectName == i {
+				all = append(all, use.Pool)
+			}
+		}
+	}
+	return all
 }

@@ -28,22 +28,22 @@ func bareRule(i *model.Ingress) *rule { return &rule{Rule: table.Rule{Source: Re
 // newRule returns a rule with the settings of an Ingress, for every path of a host.
 func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 	r := bareRule(i)
-	r.Policy, r.AnswerProtects = &i.Policy, i.Policy.Answer != nil
+	r.Policy, r.AnswerProtects = i.Policy(), i.Policy().Answer != nil
 	if c := i.Controller; c != nil {
 		r.HSTS = c.Headers.HSTS
 	} else if i.Adopted {
 		r.HSTS = hsts
 	}
-	if i.Policy.Answer == nil {
-		r.Backends = []table.Backend{{Pool: PoolName(i, b, i.Policy.Upstream), Weight: 1, Source: r.Source}}
-		if d := i.Policy.DefaultBackend; d.Service != "" {
-			r.ErrorPool = PoolName(i, d, model.Upstream{})
-		} else if len(i.Policy.Errors) > 0 && i.Controller != nil {
-			r.ErrorPool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}
+	if i.Policy().Answer == nil {
+		r.Backends = []table.Backend{{Pool: PoolName(i, b, i.Policy().Upstream), Weight: 1, Source: r.Source}}
+		if d := i.Policy().DefaultBackend; d.Service != "" {
+			r.ErrorPool = new(PoolName(i, d, model.Upstream{}))
+		} else if len(i.Policy().Errors) > 0 && i.Controller != nil {
+			r.ErrorPool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}.OrNil()
 		}
 	}
 	protection := i.Protection
-	a := i.Policy.Access
+	a := i.Policy().Access
 	if a != nil && a.External != nil && a.External.Host == "" && host == "" && !protection.Wanted() {
 		// The client would choose the server that lets it in.
 		protection.Annotations = []string{"auth-url ($host needs a rule with a host)"}
@@ -106,7 +106,7 @@ func (r *rule) setBacktracking(room bool) (problem string) {
 func (r *rule) redirect(status int, address ...model.TextPart) {
 	location := append(model.Text{variable("scheme"), literal("://")}, address...)
 	r.Policy = &model.RoutePolicy{HTTPS: model.RedirectNever, Answer: &model.Answer{Status: status, Location: location}}
-	r.AnswerProtects, r.Backends, r.ErrorPool = false, nil, table.PoolName{}
+	r.AnswerProtects, r.Backends, r.ErrorPool = false, nil, nil
 }
 
 func literal(s string) model.TextPart     { return model.TextPart{Literal: s} }

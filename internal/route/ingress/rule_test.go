@@ -34,7 +34,7 @@ func TestThePathOfTheAffinityCookie(t *testing.T) {
 		{"/own", true, "/app", "/own"},
 	} {
 		routes := compile(func(i *model.Ingress) {
-			i.Regex, i.Policy.Affinity = c.regex, &model.Affinity{Path: c.annotation}
+			i.Regex, i.EditPolicy().Affinity = c.regex, &model.Affinity{Path: c.annotation}
 		})
 		if got := ruleFor(routes, c.request, table.PlainRequest).CookiePath; got != c.want {
 			t.Errorf("%+v: %q", c, got)

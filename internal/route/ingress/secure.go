@@ -22,10 +22,10 @@ func (h *host) addSecurity(all []*model.Ingress) {
 	}
 	all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
 		named := func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == h.key }
-		return i.Policy.TLS == nil || !slices.ContainsFunc(i.Rules, named) && (len(i.Rules) > 0 || h.key != "")
+		return i.Policy().TLS == nil || !slices.ContainsFunc(i.Rules, named) && (len(i.Rules) > 0 || h.key != "")
 	})
 	for _, i := range all {
-		switch suites := i.Policy.TLS.Suites; {
+		switch suites := i.Policy().TLS.Suites; {
 		case i.Canary != nil || suites == 0:
 		case h.handshake != nil && h.handshake.Suites != suites:
 			h.note(i.Name, model.SettingIgnored.Findingf("annotation ssl-ciphers has no effect, because another namespace "+
@@ -47,7 +47,7 @@ func (h *host) addSecurity(all []*model.Ingress) {
 func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 	var by *model.Ingress
 	for _, i := range all {
-		switch a := i.Policy.TLS.Clients; {
+		switch a := i.Policy().TLS.Clients; {
 		case a == nil:
 		case h.handshake != nil && !h.handshake.Clients.Asks():
 			h.closeAll(i, "other namespaces have rules without a host too")
@@ -78,7 +78,7 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 	}
 	h.closeWhere(by, "impossible with ssl-passthrough", func(r *rule) bool { return r.Passthrough })
 	plain := func(r *rule) bool {
-		when := r.of.Policy.HTTPS
+		when := r.of.Policy().HTTPS
 		return when == model.RedirectNever || when == model.RedirectTLSHosts && h.tls == nil
 	}
 	if chosen.Mode == model.ClientRequired && chosen.Subject == nil && slices.ContainsFunc(h.all(), plain) {
@@ -107,7 +107,7 @@ func (h *host) closeWhere(by *model.Ingress, reason string, concerned func(*rule
 		}
 		p := model.Protection{Annotations: []string{"auth-tls-secret (" + reason + ")"}}
 		if r.of != by {
-			p.From = by.Name
+			p.From = &by.Name
 		}
 		r.close(p)
 	}
@@ -132,8 +132,10 @@ func (h *host) secureBackends(all []*model.Ingress) {
 		}
 		r.Backends = slices.Clone(r.Backends)
 		for n := range r.Backends {
-			for _, pool := range []*table.PoolName{&r.Backends[n].Pool, &r.Backends[n].Fallback} {
-				if !pool.IsZero() {
+			to := &r.Backends[n]
+			to.Fallback = to.Fallback.OrZero().OrNil() // a copy
+			for _, pool := range []*table.PoolName{&to.Pool, to.Fallback} {
+				if !pool.OrZero().IsZero() {
 					pool.Upstream.TLS = b.Ref()
 				}
 			}
@@ -148,14 +150,14 @@ const unnamedBackend = "upstream_balancer"
 // its Ingress lacks comes from the oldest Ingress of the host that has CAs.
 func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok bool) {
 	shared := slices.IndexFunc(all, func(i *model.Ingress) bool {
-		return i.Policy.TLS.Backends != nil && i.Policy.TLS.Backends.Authorities != nil &&
+		return i.Policy().TLS.Backends != nil && i.Policy().TLS.Backends.Authorities != nil &&
 			(i.Controller == nil || !i.Controller.TLS.OwnPathsOnly)
 	})
 	if ok = shared >= 0; ok {
-		b = *all[shared].Policy.TLS.Backends
+		b = *all[shared].Policy().TLS.Backends
 		b.SendName = b.SendName && b.Name != ""
 	}
-	if p := r.of.Policy.TLS; p != nil && p.Backends != nil {
+	if p := r.of.Policy().TLS; p != nil && p.Backends != nil {
 		own, inherited := *p.Backends, b
 		if own.Authorities != nil || !ok {
 			b = own

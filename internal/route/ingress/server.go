@@ -23,7 +23,7 @@ func (h *host) closeHost(i *model.Ingress) {
 	for _, r := range h.all() {
 		secure := r.Pool().Upstream.Protocol.TLS() && !r.Passthrough
 		if !r.Closed() && (whole || secure) {
-			r.close(model.Protection{Annotations: i.Protection.Annotations, Hosts: whole, From: i.Name})
+			r.close(model.Protection{Annotations: i.Protection.Annotations, Hosts: whole, From: &i.Name})
 		}
 	}
 }
@@ -42,7 +42,7 @@ func (h *host) addAppRoot(rules []claimedRule) {
 	var by *model.Ingress
 	var longest string
 	for n, claimed := range rules {
-		if claimed.ingress.Policy.AppRoot == "" || claimed.To != "" {
+		if claimed.ingress.Policy().AppRoot == "" || claimed.To != "" {
 			continue
 		}
 		if n == 0 && h.keeps(claimed.ingress, location{path: "/"}) { // the oldest Ingress needs no path
@@ -59,16 +59,16 @@ func (h *host) addAppRoot(rules []claimedRule) {
 	}
 	for _, r := range h.paths {
 		if r.Backtracking != nil { // it may be the rule for "/"
-			r.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy.AppRoot })
+			r.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
 		}
 	}
 	switch {
 	case root != nil:
-		root.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy.AppRoot })
+		root.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
 	case h.name != "":
 		r := newRule(by, model.IngressBackend{}, h.name)
 		r.Path, r.Written, r.Type = "/", "/", model.PathExact
-		r.redirect(302, variable("http_host"), literal(by.Policy.AppRoot))
+		r.redirect(302, variable("http_host"), literal(by.Policy().AppRoot))
 		h.add(r)
 	}
 }

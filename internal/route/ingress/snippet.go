@@ -60,7 +60,7 @@ func (h *host) addSnippets(rules []claimedRule) {
 			continue
 		}
 		p := r.Policy
-		key := heirKey{r.of, p.Snippet, len(p.ResponseHeaders), p.Access == nil, p.Access == r.of.Policy.Access}
+		key := heirKey{r.of, p.Snippet, len(p.ResponseHeaders), p.Access == nil, p.Access == r.of.Policy().Access}
 		if first := heirs[key]; first == nil {
 			h.reportClosed(r.of, p.Snippet)
 			r.inherit(serverOf(r))

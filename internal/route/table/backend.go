@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,8 +18,8 @@ type Backend struct {
 	Source ObjectRef // names the pool; it need not be the source of the rule
 	// Status is the error that answers its share, because the reference to it is invalid; 0: Pool answers.
 	Status int
-	// Fallback gets its share while Pool has no ready endpoint. With the zero value, these requests fail.
-	Fallback PoolName
+	// Fallback gets its share while Pool has no ready endpoint. With nil, these requests fail.
+	Fallback *PoolName
 	Policy   *model.RoutePolicy // the filters for its share, after those of the rule; nil: none
 }
 
@@ -30,10 +31,10 @@ type Mirror struct {
 
 // ReadyPool returns the pool for a request: Pool, or else Fallback. It calls ready only if there is a Fallback.
 func (b *Backend) ReadyPool(ready func(PoolName) bool) PoolName {
-	if b.Fallback.IsZero() || ready(b.Pool) {
+	if b.Fallback == nil || ready(b.Pool) {
 		return b.Pool
 	}
-	return b.Fallback
+	return *b.Fallback
 }
 
 func (b Backend) String() string {
@@ -91,6 +92,16 @@ func (r *Rule) Main() Backend {
 	return r.Backends[0]
 }
 
+// SamePools reports whether two rules have the same backends, and the same pools for errors and authentication.
+func (r *Rule) SamePools(o *Rule) bool {
+	return r.ErrorPool.OrZero() == o.ErrorPool.OrZero() && r.SameAuthPool(o) &&
+		slices.EqualFunc(r.Backends, o.Backends, func(a, b Backend) bool {
+			same := a.Fallback.OrZero() == b.Fallback.OrZero()
+			a.Fallback = b.Fallback
+			return same && a == b
+		})
+}
+
 // PoolUse is a pool with the object that names it.
 type PoolUse struct {
 	Pool   PoolName
@@ -103,8 +114,8 @@ func (r *Rule) Pools() (all []PoolUse) {
 		if b.Status == 0 {
 			all = append(all, PoolUse{b.Pool, b.Source})
 		}
-		if !b.Fallback.IsZero() {
-			all = append(all, PoolUse{b.Fallback, r.Source})
+		if b.Fallback != nil {
+			all = append(all, PoolUse{*b.Fallback, r.Source})
 		}
 	}
 	for _, m := range r.Mirrors {
@@ -113,8 +124,8 @@ func (r *Rule) Pools() (all []PoolUse) {
 	if r.AuthPool != nil {
 		all = append(all, PoolUse{*r.AuthPool, r.Source})
 	}
-	if !r.ErrorPool.IsZero() {
-		all = append(all, PoolUse{r.ErrorPool, r.Source})
+	if r.ErrorPool != nil {
+		all = append(all, PoolUse{*r.ErrorPool, r.Source})
 	}
 	return append(append(all, r.passPools()...), r.Server.passPools()...)
 }
@@ -124,9 +135,9 @@ func (r *Rule) Pools() (all []PoolUse) {
 type PoolName struct {
 	Service  model.ServiceName
 	Host     string // a name or an address that takes the place of Service
-	Port     uint16
-	PortName string
 	Upstream model.Upstream
+	PortName string
+	Port     uint16
 	// NoExternalNames says that the Service may not have the type ExternalName.
 	NoExternalNames bool
 	TargetPorts     bool // the port may also be a targetPort; the first one of the Service that fits counts
@@ -142,6 +153,17 @@ func (n PoolName) UpstreamName() string {
 
 // IsZero reports whether n names no pool.
 func (n PoolName) IsZero() bool { return n == PoolName{} }
+
+// OrZero returns the name of an optional pool, or the zero value for nil.
+func (n *PoolName) OrZero() PoolName { return *cmp.Or(n, &PoolName{}) }
+
+// OrNil is the reverse of OrZero.
+func (n PoolName) OrNil() *PoolName {
+	if n.IsZero() {
+		return nil
+	}
+	return &n
+}
 
 func (n PoolName) String() string {
 	switch {

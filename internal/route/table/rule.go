@@ -16,19 +16,19 @@ type Rule struct {
 	Index    int    // in spec.rules of a route
 	Host     string // the Name of its host
 	MainHost string // the host of which Host is an alias; empty if it is none
-	Rank     Rank   // only for routes, and for the Parts of a host
 	Written  string // the path as Source has it
+	Rank     Rank   // only for routes, and for the Parts of a host
 	Default  bool   // it is for the requests that match no other rule of its host, and is shown so
 	// Passthrough says that the rule is for whole TLS connections, and not for requests.
 	Passthrough bool
 
-	// ClosedBecause says why all requests get error 503: Source asks for protection that minato cannot give. It is empty
-	// for a rule that is open.
-	ClosedBecause string
 	// AnswerProtects says that the proxy's own answer is meant to keep requests from the backends, as "return 403" for
 	// /metrics is, or a rule without a valid backend. A redirect that a compiler adds for convenience protects nothing.
 	AnswerProtects bool
-	Blocks         []model.HeaderBlock // requests that match any of them get error 403
+	// ClosedBecause says why all requests get error 503: Source asks for protection that minato cannot give. It is empty
+	// for a rule that is open.
+	ClosedBecause string
+	Blocks        []model.HeaderBlock // requests that match any of them get error 403
 
 	Policy *model.RoutePolicy // never nil; rules share it
 	// Controller has the settings of the class of Source, if that was taken over or has parameters; nil otherwise.
@@ -46,8 +46,8 @@ type Rule struct {
 	Backends []Backend // empty if Policy has an Answer
 	Mirrors  []Mirror  // beside those of Policy
 	// ErrorPool answers the statuses in Policy.Errors. With Policy.DefaultBackend, it also answers all requests while
-	// no endpoint is ready. It is zero if the rule has no such pool.
-	ErrorPool PoolName
+	// no endpoint is ready. It is nil if the rule has no such pool.
+	ErrorPool *PoolName
 	AuthPool  *PoolName // the server of the filter ExternalAuth; nil: there is none
 }
 

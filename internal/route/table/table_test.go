@@ -229,7 +229,7 @@ func TestTheFirstMatchingRuleWins(t *testing.T) {
 func TestBackendsGetTheirShares(t *testing.T) {
 	r := &Rule{Backends: []Backend{
 		{Pool: pool("main"), Weight: 4}, {Pool: pool("idle")}, {Status: 500, Weight: 1},
-		{Pool: pool("canary"), Weight: 2, Fallback: pool("spare")}, {Pool: pool("alone"), Weight: 3},
+		{Pool: pool("canary"), Weight: 2, Fallback: new(pool("spare"))}, {Pool: pool("alone"), Weight: 3},
 	}}
 	for ready, want := range map[bool]map[string]int{
 		true:  {"main": 8, "500": 2, "canary": 4, "alone": 6},

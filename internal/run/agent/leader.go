@@ -62,7 +62,8 @@ func (a *agent) lead(ctx context.Context) {
 	}
 	work := services.Writers()
 	if a.Components.Ingress {
-		work = append(work, statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api}).Run)
+		work = append(work,
+			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api, Proxy: a.services.Routes}).Run)
 	}
 	if a.Components.Ingress && a.Gateways {
 		work = append(work, a.writeGateways)

@@ -56,7 +56,8 @@ func (w *workload) lead(ctx context.Context) {
 	work := []func(context.Context) error{statuswriter.NewEventRecorder(w.api, 0).RunForWorkload}
 	if w.Ingress != nil {
 		work = append(work,
-			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: w.api, Pods: &w.Ingress.IngressPods}).Run,
+			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: w.api, Pods: &w.Ingress.IngressPods,
+				Proxy: w.pod.Node().Routes}).Run,
 			statuswriter.MovedWriter{API: w.api, Front: w.Ingress.Service}.Run)
 	} else {
 		work = append(work, statuswriter.DNSConfigWriter{API: w.api, Check: w.dns.Check, Pod: true}.Run)

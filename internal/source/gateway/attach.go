@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -68,10 +69,12 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 	j.foreign = j.AdoptAll &&
 		!slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool { return ours(j.out.Gateway(p.Gateway)) })
 	r.Rules = b.resolve(r.Rules)
-	j.closeRules(r.Rules, &found)
+	if j.closeRules(r.Rules, &found); reflect.DeepEqual(r.Rules, j.route.rules) {
+		r.Rules = j.route.rules // so that only one copy stays in memory
+	}
 	for i := range r.Parents {
 		if p := &r.Parents[i]; p.Served {
-			p.Conditions = j.routeConditions(found, refusals[i], b.unresolved)
+			p.Conditions = j.graph.shared.conditions.share(j.routeConditions(found, refusals[i], b.unresolved))
 		}
 	}
 	return r, b.groups

@@ -46,6 +46,7 @@ type Graph struct {
 	members sets[model.ObjectRef, *vertex] // of each group
 	stale   [phases]map[*vertex]struct{}
 	unread  []string // see SetUnread
+	shared  sharedParts
 
 	statuses   map[model.ObjectRef]*model.Reported // changed since the last Commit; nil: deleted
 	configMaps map[model.ObjectName]struct{}       // whose readers have changed since then
@@ -97,6 +98,9 @@ func NewGraph() *Graph {
 
 // Set puts an object in place of the one with its name; nil deletes that one.
 func (g *Graph) Set(ref model.ObjectRef, o *Object) {
+	if o != nil && o.route != nil {
+		o.reported, o.route.parents = g.shared.statuses.share(o.reported), g.shared.parents.share(o.route.parents)
+	}
 	v := g.objects[ref]
 	switch {
 	case o == nil && v == nil:
@@ -249,6 +253,7 @@ func (g *Graph) rejoin(j *join) {
 		g.failures[v] = failure
 		j.run(false)
 	}
+	v.reads = g.shared.reads.share(v.reads)
 	if v.deleted && g.objects[v.Ref] == v {
 		delete(g.objects, v.Ref)
 	}

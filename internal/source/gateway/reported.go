@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"slices"
-	"unique"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -71,6 +70,3 @@ func ParentRef(p v1.ParentReference, namespace string) model.ParentRef {
 		ObjectRef: model.ObjectRef{Kind: shared(text(p.Kind, model.KindGateway)), ObjectName: name},
 		Section:   shared(text(p.SectionName, "")), Port: uint16(ptr.Deref(p.Port, 0))}
 }
-
-// shared returns a string that equal ones share, because thousands of routes repeat the same few.
-func shared[T ~string](s T) string { return unique.Make(string(s)).Value() }

@@ -141,14 +141,11 @@ const (
 	noLimit       = 365 * 24 * time.Hour
 )
 
-// The policies of rules without settings, which most routes share.
-var (
-	plainPolicy  = &model.RoutePolicy{}
-	streamPolicy = &model.RoutePolicy{Upstream: model.Upstream{Read: streamSilence, Send: streamSilence}}
-)
+// streamPolicy is shared by the rules for streams that have no settings.
+var streamPolicy = &model.RoutePolicy{Upstream: model.Upstream{Read: streamSilence, Send: streamSilence}}
 
 func (r *ruleReader) httpRule(api v1.HTTPRouteRule) model.RouteRule {
-	rule := model.RouteRule{Name: text(api.Name, ""), Policy: plainPolicy}
+	rule := model.RouteRule{Name: text(api.Name, ""), Policy: model.DefaultPolicy}
 	if len(api.Matches) == 0 {
 		api.Matches = make([]v1.HTTPRouteMatch, 1)
 	}

@@ -43,10 +43,9 @@ func OnlyMatching(o *networkingv1.Ingress) *networkingv1.Ingress {
 // ClosedPaths returns an Ingress that gets the same requests as i, and refuses them all.
 func ClosedPaths(i *model.Ingress) *model.Ingress {
 	out := *i
-	out.Policy, out.HeaderMap, out.Findings = model.RoutePolicy{}, model.ObjectName{}, nil
-	out.Written = nil
-	out.Protection.Hosts = i.Protection.Hosts || i.Policy.TLS.ChecksClients()
-	out.Policy.Rewrite = i.Policy.Rewrite // it makes the paths regular expressions
+	out.Findings, out.Written = nil, nil
+	out.Protection.Hosts = i.Protection.Hosts || i.Policy().TLS.ChecksClients()
+	out.SetPolicy(model.RoutePolicy{Rewrite: i.Policy().Rewrite}) // it makes the paths regular expressions
 	out.Protection.Annotations = []string{"all of them (the Ingress is set aside)"}
 	if i.Canary != nil {
 		out.Canary = &model.Canary{} // it gets no share
@@ -58,7 +57,8 @@ func ClosedPaths(i *model.Ingress) *model.Ingress {
 // usable, so that any request may be one that it protects.
 func ClosedHosts(i *model.Ingress) *model.Ingress {
 	out := ClosedPaths(i)
-	out.Regex, out.Policy.Rewrite, out.Passthrough, out.Rules, out.Protection.Hosts = false, nil, false, nil, true
+	out.SetPolicy(model.RoutePolicy{})
+	out.Regex, out.Passthrough, out.Rules, out.Protection.Hosts = false, false, nil, true
 	for _, r := range i.Rules {
 		if r.Paths = nil; !r.Alias {
 			r.Paths = []model.IngressPath{{Path: "/"}}

@@ -134,9 +134,9 @@ func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
 	all := withUsualPrefix(out.Written.Annotations, class)
 	n := nginx.ReadFor(class, out.Name.Namespace, all)
 	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
-	out.Policy, out.Regex, out.Canary = n.Policy, n.Regex, n.Canary
+	out.SetPolicy(n.Policy)
+	out.Regex, out.Canary, out.Passthrough = n.Regex, n.Canary, n.Passthrough
 	out.Protection = model.Protection{Annotations: n.Closed, Hosts: n.ClosesHosts}
-	out.HeaderMap, out.Passthrough = n.HeaderMap, n.Passthrough
 	addAliases(out, n.Aliases, n.WWW)
 	w.Add(n.Findings...)
 	out.Server, out.Overrides = serverSettings(all), overrides(all)

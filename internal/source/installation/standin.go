@@ -21,7 +21,7 @@ import (
 // standInUsers returns the data of a Secret with passwords; nil if no Ingress names it for that.
 func (c *Cluster) standInUsers(name model.ObjectName) map[string][]byte {
 	for _, i := range c.Ingresses {
-		a := i.Policy.Access
+		a := i.Policy().Access
 		if a == nil || a.Basic == nil || name != (model.ObjectName{Namespace: i.Name.Namespace, Name: a.Basic.Secret}) {
 			continue
 		}

@@ -60,7 +60,7 @@ func withoutAnnotations(o *networkingv1.Ingress) *model.Ingress {
 // withoutHabits is for other controllers than nginx. They do not redirect to HTTPS by themselves, and those of the
 // clouds end prefixes with a star.
 func withoutHabits(i *model.Ingress) {
-	i.Policy.HTTPS = model.RedirectNever
+	i.EditPolicy().HTTPS = model.RedirectNever
 	for _, rule := range i.Rules {
 		for k := range rule.Paths {
 			if p := &rule.Paths[k]; p.Type == model.PathStart {

@@ -40,7 +40,7 @@ var (
 // adaMayEnter reports whether the site is open to the user in the Secret.
 func adaMayEnter(s *model.Snapshot) bool {
 	i := s.Ingress(model.NameOf(site))
-	return i != nil && !i.Protection.Wanted() && i.Policy.Access.Basic.Passwords.Match("ada", "secret")
+	return i != nil && !i.Protection.Wanted() && i.Policy().Access.Basic.Passwords.Match("ada", "secret")
 }
 
 // TestOnlyNamedObjectsAreRead: passwords and headers arrive as soon as an Ingress names their Secret and their ConfigMap.
@@ -54,7 +54,7 @@ func TestOnlyNamedObjectsAreRead(t *testing.T) {
 	}
 	eventually(t, b, "the password", adaMayEnter)
 	eventually(t, b, "the headers",
-		func(s *model.Snapshot) bool { return len(s.Ingress(model.NameOf(site)).Policy.ResponseHeaders) == 1 })
+		func(s *model.Snapshot) bool { return len(s.Ingress(model.NameOf(site)).Policy().ResponseHeaders) == 1 })
 	for _, a := range client.Actions() {
 		var fields string
 		switch a := a.(type) {
@@ -94,7 +94,7 @@ func TestIngressesFollowTheParametersOfTheirClass(t *testing.T) {
 	}
 	eventually(t, b, "open with it", func(s *model.Snapshot) bool { return !ingress(s).Protection.Wanted() })
 	i := ingress(b.Current())
-	if u := i.Policy.Upstream; u.Read.Seconds() != 9 || u.Send.Seconds() != 5 || !i.Findings.Has(model.SettingIgnored) {
+	if u := i.Policy().Upstream; u.Read.Seconds() != 9 || u.Send.Seconds() != 5 || !i.Findings.Has(model.SettingIgnored) {
 		t.Errorf("got %+v and %v, want the annotation before the key, and the typo reported", u, i.Findings)
 	}
 }
@@ -133,7 +133,7 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 	}
 	update(open)
 	eventually(t, b, "an Ingress without passwords",
-		func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)).Policy.Access == nil })
+		func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)).Policy().Access == nil })
 	// References are followed in order. So when a later Secret is requested, the watch of the first one has ended.
 	later := site.DeepCopy()
 	later.Namespace = "later"
@@ -144,7 +144,7 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 	readable.Store(false)
 	update(site)
 	eventually(t, b, "the Ingress with passwords",
-		func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)).Policy.Access != nil })
+		func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)).Policy().Access != nil })
 	if adaMayEnter(b.Current()) {
 		t.Error("a password is accepted that may be out of date")
 	}
@@ -177,7 +177,7 @@ func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 			}
 			allowed.Store(true)
 			eventually(t, b, "what may be read now", func(s *model.Snapshot) bool {
-				return adaMayEnter(s) && len(s.Ingress(model.NameOf(site)).Policy.ResponseHeaders) == 1
+				return adaMayEnter(s) && len(s.Ingress(model.NameOf(site)).Policy().ResponseHeaders) == 1
 			})
 		})
 	}

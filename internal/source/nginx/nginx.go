@@ -41,13 +41,11 @@ type Settings struct {
 	WWW     bool     // requests for the host with "www." are redirected to the one without it, or the reverse
 	// Passthrough says that the backend ends TLS. In ingress-nginx, this needs the flag --enable-ssl-passthrough.
 	Passthrough bool
-	Closed      []string       // annotations for protection that cannot be given, each with the reason
-	ClosesHosts bool           // some of Closed are for all paths of the hosts
-	Server      *model.Snippet // the server-snippet; nil: none
-	// HeaderMap is a ConfigMap with more headers for responses; the zero value if there is none.
-	HeaderMap model.ObjectName
-	Findings  model.Findings  // worded for the owner of the Ingress
-	Read      map[string]bool // names of the annotations that are dealt with
+	Closed      []string        // annotations for protection that cannot be given, each with the reason
+	ClosesHosts bool            // some of Closed are for all paths of the hosts
+	Server      *model.Snippet  // the server-snippet; nil: none
+	Findings    model.Findings  // worded for the owner of the Ingress
+	Read        map[string]bool // names of the annotations that are dealt with
 }
 
 // ReadFor reads all annotations of an Ingress in a namespace, for a class that was taken over or, if class is nil, for

@@ -194,7 +194,7 @@ func (r *reader) headers() {
 			r.problem("custom-headers", "write the namespace and the name of a ConfigMap, as in default/headers")
 			return
 		}
-		r.HeaderMap = model.ObjectName{Namespace: namespace, Name: name}
+		r.Policy.HeaderMap = model.ObjectName{Namespace: namespace, Name: name}
 	}
 }
 

@@ -196,8 +196,8 @@ func (in Ingresses) IsFront(s *model.Service) bool {
 
 // UnreadFor lists the objects that an Ingress needs, and that a view from outside has not read.
 func (in Ingresses) UnreadFor(i *model.Ingress) (all model.Findings) {
-	a := cmp.Or(i.Policy.Access, new(model.Access))
-	if in.Foreign && (len(i.Policy.TLS.Secrets()) > 0 || a.Basic != nil ||
+	a := cmp.Or(i.Policy().Access, new(model.Access))
+	if in.Foreign && (len(i.Policy().TLS.Secrets()) > 0 || a.Basic != nil ||
 		a.External != nil && a.External.HeaderMap.Name != "") {
 		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
 			"with an invalid one, all requests are refused"))

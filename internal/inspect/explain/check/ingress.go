@@ -28,7 +28,7 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 	if i.Default != nil {
 		check(*i.Default, "spec.defaultBackend.service")
 	}
-	redirects := i.Policy.Answer != nil && len(i.Policy.Answer.Location) > 0 // the API demands backends all the same
+	redirects := i.Policy().Answer != nil && len(i.Policy().Answer.Location) > 0 // the API demands backends all the same
 	for r, rule := range i.Rules {
 		for p, path := range rule.Paths {
 			if !redirects {
@@ -44,7 +44,7 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 		c.ingressNotes(i, all)
 	}
 	c.unchecked(c.Ingresses().UnreadFor(i).Texts()...)
-	if why := c.Ingresses().AuthFailure(&i.Policy); why != "" && i.Served {
+	if why := c.Ingresses().AuthFailure(i.Policy()); why != "" && i.Served {
 		c.found(model.AuthUnreachable, Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
 	}
 	for k, t := range i.TLS {
@@ -118,7 +118,7 @@ func (c ingressCheck) ingressBackend(i *model.Ingress, b model.IngressBackend, f
 			route.BackendPort(c.Snapshot, i, b), true)
 		if _, likely := c.Ingresses().LikeNginx(i); likely && !i.Passthrough && len(i.Findings) == 0 {
 			c.backendProtocol(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, field+".port",
-				c.Ingresses().Hop(i, i.Policy.Upstream), c.Snapshot.Service(name), route.BackendPort(c.Snapshot, i, b))
+				c.Ingresses().Hop(i, i.Policy().Upstream), c.Snapshot.Service(name), route.BackendPort(c.Snapshot, i, b))
 		}
 	}
 }

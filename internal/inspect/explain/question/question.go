@@ -149,7 +149,7 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 
 // PathExample returns the path of a request that a path of an Ingress is meant for.
 func PathExample(i *model.Ingress, path string) string {
-	if i.Regex || i.Policy.Rewrite != nil { // a rewrite-target turns paths into expressions too
+	if i.Regex || i.Policy().Rewrite != nil { // a rewrite-target turns paths into expressions too
 		return literalStart(path)
 	}
 	return path
