@@ -311,9 +311,7 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	}
 	a.Run("free memory", heap.ReturnAfterBursts)
 	a.Run("startup probe", func(ctx context.Context) error {
-		if a.settle(usual); a.Components.Ingress {
-			heap.MakeRoomWhenBusy(ctx)
-		}
+		a.settle(usual)
 		return a.answerProbes(ctx)
 	})
 	err = a.Wait(cfg.handoverSocket(), a.services.AwaitRelease)

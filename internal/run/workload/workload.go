@@ -150,7 +150,6 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		process.Jobs, process.Class, process.Front = []string{report.Ingress}, w.Ingress.Class, w.Ingress.Service
 		kinds = kube.Kinds{Ingresses: true, Gateways: w.Ingress.Gateways, NoNodes: !w.Ingress.HostPorts}
 		w.addIngress(&c, limits)
-		heap.MakeRoomWhenBusy(w.Context())
 		w.Run("free memory", heap.ReturnWhenIdle) // reading thousands of routes leaves as much garbage as they need
 	}
 	if err == nil {
