@@ -121,7 +121,7 @@ func TestOnlyIngressesOfIngressNginxInsistOnHTTPS(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", seen(t))
 	for _, adopted := range []bool{true, false} {
-		i = w.change(i, func(i *model.Ingress) { i.Adopted, i.Policy().HTTPS = adopted, model.RedirectNever })
+		i = w.change(i, func(i *model.Ingress) { i.Adopted, i.EditPolicy().HTTPS = adopted, model.RedirectNever })
 		for scheme, want := range map[string]bool{"https": adopted, "http": false} {
 			res, _ := w.send(http.MethodGet, scheme+"://x/")
 			if got := res.Header.Get("Strict-Transport-Security") != ""; got != want {

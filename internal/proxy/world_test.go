@@ -16,6 +16,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"runtime"
 	"strings"
@@ -84,6 +85,9 @@ func start(t testing.TB, change func(*Config)) *world {
 		Timeouts: Timeouts{Connect: wait}}
 	cfg.Engine = engine
 	t.Cleanup(func() {
+		if !reflect.ValueOf(*model.DefaultPolicy).IsZero() {
+			t.Errorf("the policy that all namespaces share has become %+v", model.DefaultPolicy)
+		}
 		if t.Failed() {
 			t.Logf("the engine is %q", engine)
 		}

@@ -91,14 +91,18 @@ func TestTheLiveHeapOfARoute(t *testing.T) {
 	}
 }
 
-func planRoutes(t *testing.T, manifest string, routes int) (*source.Builder, *route.Plan) {
+func fillRoutes(t *testing.T, b *source.Builder, manifest string, routes int) {
 	var all file.Objects
 	text := fmt.Appendln(nil, routeParents, "\n---", repeated(routes, manifest, "\n---"))
 	if err := all.Parse("routes", text); err != nil {
 		t.Fatal(err)
 	}
-	b := source.NewBuilder()
 	all.Fill(b)
+}
+
+func planRoutes(t *testing.T, manifest string, routes int) (*source.Builder, *route.Plan) {
+	b := source.NewBuilder()
+	fillRoutes(t, b, manifest, routes)
 	if manifest == usualIngress { // Fill would also read each Secret as a list of passwords
 		b.Update(func(b *source.Batch) {
 			for _, name := range numbered(routes, "app-#") {
@@ -128,5 +132,19 @@ func writeHeapProfile(t *testing.T, name string) {
 	}
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestARestoredStatusIsAChangeAlthoughStatusesAreShared(t *testing.T) {
+	b, _ := planRoutes(t, plainRoute, 1)
+	first := b.Current()
+	fillRoutes(t, b, strings.ReplaceAll(plainRoute, "True", "False"), 1)
+	fillRoutes(t, b, plainRoute, 1)
+	changes := 0
+	b.Current().GatewayAPI.Reported.Diff(first.GatewayAPI.Reported, func(_ model.ObjectRef, _, _ *model.Reported) {
+		changes++
+	})
+	if changes != 1 {
+		t.Errorf("%d statuses have changed, want 1", changes)
 	}
 }

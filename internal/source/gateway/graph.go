@@ -100,6 +100,9 @@ func NewGraph() *Graph {
 func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 	if o != nil && o.route != nil {
 		o.reported, o.route.parents = g.shared.statuses.share(o.reported), g.shared.parents.share(o.route.parents)
+		if g.objects[ref] != nil { // the writer finds changes by pointer, also if somebody has restored an old status
+			o.reported = new(*o.reported)
+		}
 	}
 	v := g.objects[ref]
 	switch {

@@ -152,7 +152,7 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 		o.notef("the hold time is 0s, so only BFD can notice that this peer or a node has failed; MetalLB up to v0.14.8 " +
 			"read this value as 90s, so set spec.holdTime to that or remove it")
 	case whole > maxBGPTimer:
-		o.notef("the hold time is ingress.Shortened to 65535s, which is the longest that BGP allows")
+		o.notef("the hold time is shortened to 65535s, which is the longest that BGP allows")
 	}
 	s := &o.peer.Session
 	s.Hold, s.ConnectRetry = min(whole, maxBGPTimer), connect
