@@ -69,7 +69,7 @@ func attach(t testing.TB, router netns.NS, name, net4, net6 string) netns.NS {
 
 func shell(t testing.TB, ns netns.NS, format string, v ...any) string {
 	t.Helper()
-	return netnstest.Run(t, ns, "sh", "-ec", fmt.Sprintf(format, v...))
+	return netnstest.Run(t, ns, "bash", "-ec", fmt.Sprintf(format, v...)) // the sh of BusyBox prefers its own ip
 }
 
 func macOf(t testing.TB, ns netns.NS) string {
