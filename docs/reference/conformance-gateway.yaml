@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-01T17:32:11Z"
+date: "2027-01-03T18:13:41Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: minato
   project: minato
   url: https://example.com/minato
-  version: bb3ee197
+  version: 2a347b24
 kind: ConformanceReport
 mode: default
 profiles:
