@@ -47,7 +47,7 @@ func asksTheSame(a, b *model.ExternalAuth) bool {
 
 // SameAuthPool reports whether two rules have the same AuthPool, or none.
 func (r *Rule) SameAuthPool(o *Rule) bool {
-	return r.AuthPool == o.AuthPool || r.AuthPool != nil && o.AuthPool != nil && *r.AuthPool == *o.AuthPool
+	return r.AuthPool.OrZero() == o.AuthPool.OrZero()
 }
 
 // SamePlace reports whether two results of look-ups come from the same path of the same object, and from the same
