@@ -23,6 +23,11 @@ type httpProxy struct {
 	args          func(routes int, kubeconfig, dir string) []string // program first
 }
 
+// peer returns the program with a number of routes.
+func (p httpProxy) peer(routes int) peer {
+	return peer{name: p.name, args: func(kubeconfig, dir string) []string { return p.args(routes, kubeconfig, dir) }}
+}
+
 func (p httpProxy) address(over protocol) string {
 	if over.tls {
 		return fmt.Sprintf("%s:%d", nodeAddr, p.secure)

@@ -4,7 +4,6 @@ package compare
 
 import (
 	"fmt"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -62,8 +61,7 @@ func newSiteWith(t *testing.T, proxies []httpProxy, routes int, change func(*fee
 	api := withIngresses(size{1, 1}.api(), routes)
 	change(api)
 	for _, p := range proxies {
-		args := func(kubeconfig, dir string) []string { return p.args(routes, kubeconfig, dir) }
-		s.proxies = append(s.proxies, runningProxy{p, s.start(t, peer{name: p.name, args: args}.onOneProcessor(), api)})
+		s.proxies = append(s.proxies, runningProxy{p, s.start(t, p.peer(routes).onOneProcessor(), api)})
 	}
 	for _, p := range s.proxies {
 		s.waitForHost(t, p, host(routes-1))
@@ -81,11 +79,8 @@ func (s *site) addOtherBuilds(t *testing.T, routes int) map[string]*site {
 		if own.name != "minato" {
 			t.Fatal("-other-agents needs minato among -peers")
 		}
-		p := own
-		p.name += " " + filepath.Base(file)
-		p.args = func(routes int, kubeconfig, dir string) []string {
-			return append([]string{file}, own.args(routes, kubeconfig, dir)[1:]...)
-		}
+		p, build := own, own.peer(routes).builtAs(file)
+		p.name, p.args = build.name, func(_ int, kubeconfig, dir string) []string { return build.args(kubeconfig, dir) }
 		sites[p.name] = newSite(t, []httpProxy{p}, routes)
 		s.proxies = append(s.proxies, sites[p.name].proxies...)
 	}
