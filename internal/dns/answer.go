@@ -21,7 +21,7 @@ const maxChain = 10 // CNAMEs followed inside the zone, as with CoreDNS
 
 // Append appends the answer to the question n of the given type to msg, which ends with the question at offset 12.
 // The message stays within limit bytes. turn picks which address comes first. It allocates only for the
-// names and addresses of endpoints.
+// names of endpoints.
 func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) ([]byte, Answer) {
 	front, further, own := v.tree.zone.own(n)
 	apex := headerLen + int(n.starts[front])
@@ -32,15 +32,15 @@ func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) 
 		}
 		n = &moved
 	}
-	e := v.find(n)
-	if !own {
-		if e == nil || qtype != TypePTR {
-			return msg, Answer{Foreign: true}
-		}
-		return appendSet(msg, e.set(TypePTR), limit, turn)
+	reverse := v.reverse(n)
+	if reverse != nil && qtype == TypePTR {
+		return reverse.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
 	}
-	alias := false
-	if e == nil {
+	if !own {
+		return msg, Answer{Foreign: true}
+	}
+	e, alias := v.find(n), false
+	if e == nil && reverse == nil {
 		if pod, ok := v.pod(n, front); ok {
 			return v.appendPod(msg, pod, qtype, apex)
 		}
@@ -57,7 +57,7 @@ func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) 
 		return AppendANY(msg), Answer{Answers: 1}
 	case qtype == TypeSOA && front == 0:
 		return v.appendSOA(msg, apex), Answer{Answers: 1}
-	case e != nil && e.target != "" && (qtype == TypeA || qtype == TypeAAAA):
+	case e != nil && (qtype == TypeA || qtype == TypeAAAA) && e.target() != "":
 		return v.appendChain(msg, e, qtype, limit, turn, apex, further)
 	}
 	if e == nil {
@@ -77,12 +77,10 @@ func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) 
 	return out, a
 }
 
-// find returns the entry of a name; nil if it has none.
+// find returns the entry of a name; nil if it has none. Those of the names that are made from the addresses of
+// endpoints are not kept, because there are so many.
 func (v View) find(n *Name) *entry {
-	e := v.tree.find(n.Wire())
-	if e != nil && len(e.pointers) > 0 {
-		return e.withPointers(v.tree.zone.ttl)
-	}
+	e := v.tree.names.find(n.Wire())
 	if e != nil || n.labels != v.tree.zone.labels+4 {
 		return e
 	}
@@ -90,14 +88,23 @@ func (v View) find(n *Name) *entry {
 	if !ok {
 		return nil
 	}
-	if e = v.tree.find([]byte(ReverseName(addr))); e == nil {
+	a := v.tree.address(addr)
+	if a == nil {
 		return nil
 	}
-	host := dashedName(string(n.Wire()), e.pointers)
-	if len(host.items) == 0 {
+	host := a.dashedName(string(n.from(1)))
+	if len(host.items) == 0 || host.name != string(n.Wire()) { // an IPv6 address has other spellings
 		return nil
 	}
 	return render(host, v.tree.zone.ttl)
+}
+
+// reverse returns the address that a name in in-addr.arpa or ip6.arpa stands for; nil if it is not known.
+func (v View) reverse(n *Name) *address {
+	if addr, ok := n.address(); ok {
+		return v.tree.address(addr)
+	}
+	return nil
 }
 
 // relocate corrects the additional records of a set for a question whose name is shorter by some bytes, because their
@@ -160,13 +167,13 @@ func (v View) alias(n *Name, front int) *entry {
 	if at+len(rest) > maxName {
 		return nil
 	}
-	return v.tree.find(b[:at+copy(b[at:], rest)])
+	return v.tree.names.find(b[:at+copy(b[at:], rest)])
 }
 
 // pod reads a-b-c-d.NAMESPACE.pod: any address is answered in a namespace that exists, which is the deprecated but
 // required part of the specification in CoreDNS's default mode ("pods insecure").
 func (v View) pod(n *Name, front int) (netip.Addr, bool) {
-	if front != 3 || n.labels-front != v.tree.zone.labels || string(n.label(2)) != "pod" || v.tree.find(n.from(1)) == nil {
+	if front != 3 || n.labels-front != v.tree.zone.labels || string(n.label(2)) != "pod" || v.tree.names.find(n.from(1)) == nil {
 		return netip.Addr{}, false
 	}
 	a, ok := undash(n.label(0))
@@ -175,7 +182,7 @@ func (v View) pod(n *Name, front int) (netip.Addr, bool) {
 
 // podUnknown reports whether a name that was not found may be that of a pod, because the pods were not read yet.
 func (v View) podUnknown(n *Name, front int) bool {
-	if v.tree.zone.options.podsRead() || front != 3 || string(n.label(2)) != "pod" || v.tree.find(n.from(1)) == nil {
+	if v.tree.zone.options.podsRead() || front != 3 || string(n.label(2)) != "pod" || v.tree.names.find(n.from(1)) == nil {
 		return false
 	}
 	_, ok := undash(n.label(0))
@@ -221,9 +228,9 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 	var a Answer
 	var n Name
 	for range maxChain {
-		msg = append(appendHeader(msg, owner, TypeCNAME, v.tree.zone.ttl, len(e.target)), e.target...)
+		msg = append(appendHeader(msg, owner, TypeCNAME, v.tree.zone.ttl, len(e.target())), e.target()...)
 		a.Answers++
-		target := len(msg) - len(e.target)
+		target := len(msg) - len(e.target())
 		if len(msg) > limit || target >= 1<<14 {
 			return msg[:question], Answer{Truncated: true}
 		}
@@ -231,7 +238,7 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 		n.Parse(msg[target:])
 		front, domain, own := v.tree.zone.own(&n)
 		if !own || domain != further {
-			a.Chase, a.Inside = e.target, own
+			a.Chase, a.Inside = e.target(), own
 			return msg, a
 		}
 		if further != "" && !n.move(&n, front, v.tree.zone.domain) {
@@ -244,7 +251,7 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 		if e = v.find(&n); e == nil {
 			break
 		}
-		if e.target != "" {
+		if e.target() != "" {
 			continue
 		}
 		if s := e.set(qtype); s != nil {
@@ -292,27 +299,26 @@ func (v View) appendSOA(msg []byte, apex int) []byte {
 func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 	room := max(0, limit-len(msg))
 	if s.qtype != TypeA && s.qtype != TypeAAAA {
-		body, answers, extra := s.body, int(s.answers), int(s.extra)
-		if len(body) > room {
-			var n int
-			body, n = Fit(body, answers+extra, room)
-			answers = min(answers, n)
+		out, answers, extra := append(msg, s.body[:min(room, len(s.body))]...), int(s.answers), int(s.extra)
+		if len(s.body) > room {
+			body, n := Fit(out[len(msg):], answers+extra, room)
+			out, answers = out[:len(msg)+len(body)], min(answers, n)
 			extra = n - answers
 		}
 		a := Answer{Answers: uint16(answers), Extra: uint16(extra)}
 		a.Truncated = a.Answers < s.answers || !s.whole
-		return append(msg, body...), a
+		return out, a
 	}
 	size := len(s.body) / int(s.answers)
 	fit := min(int(s.answers), room/size)
 	left := fit * size
 	near := int(s.near)
-	for _, part := range [2][]byte{s.body[:near*size], s.body[near*size:]} {
+	for _, part := range [2]string{s.body[:near*size], s.body[near*size:]} {
 		if len(part) == 0 {
 			continue
 		}
 		cut := int(turn) % (len(part) / size) * size
-		for _, p := range [2][]byte{part[cut:], part[:cut]} {
+		for _, p := range [2]string{part[cut:], part[:cut]} {
 			p = p[:min(left, len(p))]
 			msg = append(msg, p...)
 			left -= len(p)

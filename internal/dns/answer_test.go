@@ -309,12 +309,12 @@ func TestAHugeHeadlessServiceFillsAMessage(t *testing.T) {
 }
 
 func TestAnAddressOfVeryManyServicesHasOneMessageOfNames(t *testing.T) {
-	var e entry
+	var a address
 	for i := range 1 << 16 {
-		e.pointers = append(e.pointers, pointer{target: fmt.Sprintf("\x05%05d\x00", i)})
+		a.names = append(a.names, ptrName{name: fmt.Sprintf("\x05%05d\x00", i)})
 	}
-	if r := e.withPointers(5).set(TypePTR); r.whole || r.answers == 0 || len(r.body) > maxMessage {
-		t.Errorf("%d names in %d bytes, whole: %t", r.answers, len(r.body), r.whole)
+	if msg, r := a.appendPTR(nil, &zone{}, "", maxMessage); !r.Truncated || r.Answers == 0 || len(msg) > maxMessage {
+		t.Errorf("%d names in %d bytes, truncated: %t", r.Answers, len(msg), r.Truncated)
 	}
 }
 

@@ -94,7 +94,7 @@ func BenchmarkBuild(b *testing.B) {
 	}
 	runtime.GC()
 	runtime.ReadMemStats(&after)
-	names := table.View().tree.names
+	names := table.View().tree.names.len + table.View().tree.addresses.len
 	b.ReportMetric(float64(names), "names")
 	b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/float64(names), "B/name")
 	runtime.KeepAlive(table)

@@ -37,27 +37,24 @@ func (n *Name) move(from *Name, front int, domain string) bool {
 
 // AppendPTR is Append for a query of type PTR whose targets must be in a given domain, which is a wire name.
 func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, Answer) {
-	if domain != "" && domain != v.tree.zone.domain {
-		if e := v.find(n); e != nil && len(e.pointers) > 0 {
-			return v.appendMoved(msg, e, TypePTR, domain, limit)
-		}
+	if a := v.reverse(n); a != nil {
+		return a.appendPTR(msg, v.tree.zone, cmp.Or(domain, v.tree.zone.domain), limit)
 	}
 	return v.Append(msg, n, TypePTR, limit, 0)
 }
 
-// appendMoved appends the SRV, NS or PTR records of an entry, with their targets moved to a further domain. The data of
+// appendMoved appends the SRV or NS records of an entry, with their targets moved to a further domain. The data of
 // each such record ends with the uncompressed target, and the owners of the additional records point to the targets.
 func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, limit int) ([]byte, Answer) {
-	const recordHeader = 12
 	s, question, target := e.set(qtype), len(msg), recordHeader
 	if qtype == TypeSRV {
 		target += 6 // priority, weight and port
 	}
-	a, at := Answer{Truncated: !s.whole}, 0
+	a, body, at := Answer{Truncated: !s.whole}, []byte(s.body), 0
 	moved := map[int]int{} // the offset of each target in msg, by the offset for which it was rendered
 	for ; a.Answers < s.answers; a.Answers++ {
-		start, next := len(msg), NextRecord(s.body, at)
-		msg = append(append(msg, s.body[at:next-len(v.tree.zone.domain)]...), domain...)
+		start, next := len(msg), NextRecord(body, at)
+		msg = append(append(msg, body[at:next-len(v.tree.zone.domain)]...), domain...)
 		if len(msg)-start-target > maxName {
 			return msg[:question], Answer{Rcode: RcodeServFail}
 		} else if len(msg) > limit {
@@ -68,9 +65,9 @@ func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, lim
 		at = next
 	}
 	for range s.extra {
-		next, owner := NextRecord(s.body, at), moved[int(binary.BigEndian.Uint16(s.body[at:])&^0xC000)]
+		next, owner := NextRecord(body, at), moved[int(binary.BigEndian.Uint16(body[at:])&^0xC000)]
 		if owner < 1<<14 && len(msg)+next-at <= limit {
-			msg = append(binary.BigEndian.AppendUint16(msg, 0xC000|uint16(owner)), s.body[at+2:next]...)
+			msg = append(binary.BigEndian.AppendUint16(msg, 0xC000|uint16(owner)), body[at+2:next]...)
 			a.Extra++
 		}
 		at = next

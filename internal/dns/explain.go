@@ -145,12 +145,13 @@ func (x *explaining) service(n model.ServiceName) {
 	}
 	below := x.labels[:len(x.labels)-3]
 	r := x.zone.recordsOf(s, nil)
-	here := dashedName(x.wire, r.pointers)
+	var here named
 	if i := slices.IndexFunc(r.names, func(k named) bool { return k.name == x.wire }); i >= 0 {
 		here = r.names[i]
 	}
 	switch {
 	case len(here.items) > 0:
+	case slices.ContainsFunc(r.pointers, func(p pointer) bool { return p.dashed && p.target == x.wire }):
 	case here.target != "":
 		x.alias(n, strings.TrimSuffix(text(here.target), "."))
 	case s.Type == model.TypeExternalName && len(below) > 0:

@@ -70,32 +70,49 @@ func lower(c byte) byte {
 // reverseIn reports whether n belongs to the reverse zone of p, and how many labels stand in front of the zone's
 // apex. Zones are cut at whole octets or nibbles: 10.96.0.0/12 is sixteen zones of two octets.
 func (n *Name) reverseIn(p netip.Prefix) (front int, ok bool) {
+	a, front, ok := n.reversed(p.Addr().Is4(), p.Bits())
+	return front, ok && p.Contains(a)
+}
+
+// address returns the address whose reverse name is n.
+func (n *Name) address() (a netip.Addr, ok bool) {
+	switch n.labels {
+	case 4 + 2:
+		a, _, ok = n.reversed(true, 32)
+	case 32 + 2:
+		a, _, ok = n.reversed(false, 128)
+	}
+	return a, ok
+}
+
+// reversed reads at least the first bits of an address from the end of n. front is the number of labels that are left.
+func (n *Name) reversed(ipv4 bool, bits int) (_ netip.Addr, front int, ok bool) {
 	var b [16]byte
-	if p.Addr().Is4() {
-		k := (p.Bits() + 7) / 8
+	if ipv4 {
+		k := (bits + 7) / 8
 		if front = n.labels - 2 - k; front < 0 || string(n.from(front+k)) != inAddrArpa {
-			return 0, false
+			return netip.Addr{}, 0, false
 		}
 		for i := range k {
 			if b[i], ok = octet(n.label(front + k - 1 - i)); !ok {
-				return 0, false
+				return netip.Addr{}, 0, false
 			}
 		}
-		return front, p.Contains(netip.AddrFrom4([4]byte(b[:4])))
+		return netip.AddrFrom4([4]byte(b[:4])), front, true
 	}
-	k := (p.Bits() + 3) / 4
+	k := (bits + 3) / 4
 	if front = n.labels - 2 - k; front < 0 || string(n.from(front+k)) != ip6Arpa {
-		return 0, false
+		return netip.Addr{}, 0, false
 	}
 	for i := range k {
 		l := n.label(front + k - 1 - i)
 		v, ok := nibble(l[0])
 		if !ok || len(l) != 1 {
-			return 0, false
+			return netip.Addr{}, 0, false
 		}
 		b[i/2] |= v << (4 * (1 - i%2))
 	}
-	return front, p.Contains(netip.AddrFrom16(b))
+	return netip.AddrFrom16(b), front, true
 }
 
 // octet reads "0" to "255", without leading zeros.

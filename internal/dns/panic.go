@@ -10,7 +10,7 @@ func (t *Table) Try(s *model.Service, n *model.Node) {
 		render(name, z.ttl)
 	}
 	for _, p := range r.pointers {
-		(&entry{name: ReverseName(p.addr), pointers: []pointer{p}}).withPointers(z.ttl)
+		(&address{string(p.addr.AsSlice()), []ptrName{p.below(r.service)}}).appendPTR(nil, z, z.domain, maxMessage)
 	}
 }
 

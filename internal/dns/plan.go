@@ -11,6 +11,7 @@ import (
 
 // records are the names and records of one Service in canonical order, so that equal records are equal values.
 type records struct {
+	service  string // its own wire name
 	names    []named
 	pointers []pointer
 }
@@ -57,18 +58,6 @@ func (a pointer) sameAs(b pointer) bool {
 	return a == b
 }
 
-// dashedName returns the contents of a name that is made from the address of an endpoint. There are so many of these
-// names that they are not kept: a name exists if one of the pointers of its address has it as target.
-func dashedName(name string, all []pointer) named {
-	n := named{name: name}
-	for _, p := range all {
-		if p.dashed && p.target == name {
-			n.items = append(n.items, slices.Repeat([]item{{target: name, addr: p.addr, port: p.port}}, int(p.times))...)
-		}
-	}
-	return n
-}
-
 // before orders true in front of false.
 func before(a, b bool) int {
 	switch {
@@ -90,7 +79,12 @@ func (z *zone) recordsOf(s *model.Service, n *model.Node) records {
 	if base == "" {
 		return records{}
 	}
-	g := gathering{base: base, podNames: z.options.EndpointPodNames, names: make([]named, 0, 1+2*len(s.Ports))}
+	pointers := len(s.ClusterIPs)
+	for _, slice := range s.Slices {
+		pointers += len(slice.Backends)
+	}
+	g := gathering{base: base, podNames: z.options.EndpointPodNames, names: make([]named, 0, 1+2*len(s.Ports)),
+		pointers: make([]pointer, 0, pointers)}
 	switch {
 	case s.Type == model.TypeExternalName:
 		g.external(s.ExternalName)
@@ -218,20 +212,6 @@ func (g *gathering) endpoint(b *model.Backend) (name string, dashed bool) {
 	return join(g.base, dashes(b.Addr.Addr())), true
 }
 
-// dashes is "10-244-1-5" or "2001-db8--1"; a final dash gets a zero, as with CoreDNS.
-func dashes(a netip.Addr) string {
-	b := a.AppendTo(make([]byte, 0, 48))
-	for i, c := range b {
-		if c == '.' || c == ':' {
-			b[i] = '-'
-		}
-	}
-	if b[len(b)-1] == '-' {
-		b = append(b, '0')
-	}
-	return string(b)
-}
-
 // distance orders answers by trafficDistribution: near endpoints first, none left out, which the specification allows.
 func distance(s *model.Service, b *model.Backend, n *model.Node) uint8 {
 	switch {
@@ -246,7 +226,7 @@ func distance(s *model.Service, b *model.Backend, n *model.Node) uint8 {
 }
 
 func (g *gathering) records() records {
-	r := records{names: g.names, pointers: g.pointers[:0]}
+	r := records{service: g.base, names: g.names, pointers: g.pointers[:0]}
 	for i := range r.names {
 		slices.SortFunc(r.names[i].items, item.compare)
 	}
@@ -275,7 +255,7 @@ func (a records) equal(b records) bool {
 // name whose contents differ completely keeps the old ones. Their addresses stay programmed until the new ones are
 // published, and clients would cache an NXDOMAIN in between.
 func narrow(old, next records) records {
-	var out records
+	out := records{service: old.service}
 	for _, o := range old.names {
 		i, ok := slices.BinarySearchFunc(next.names, o.name,
 			func(n named, name string) int { return strings.Compare(n.name, name) })

@@ -41,8 +41,8 @@ func (t *Table) Restore(saved ...[]byte) error {
 	}
 	t.overrides, t.round, t.restored = s.services, round{}, true
 	t.nameserver(e, t.serviceAddrs())
-	e.t.revision, e.t.complete = s.revision, true
-	t.tree.Store(e.t)
+	e.revision, e.complete = s.revision, true
+	t.tree.Store(e.tree)
 	return nil
 }
 
@@ -143,6 +143,7 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 	if base == "" {
 		d.fail()
 	}
+	r.service = base
 	for range d.number() {
 		n := named{name: d.name(base)}
 		if n.target = d.text(); n.target != "" {

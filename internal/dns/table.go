@@ -2,7 +2,6 @@ package dns
 
 import (
 	"context"
-	"hash/maphash"
 	"net/netip"
 	"slices"
 	"sync"
@@ -54,19 +53,17 @@ func NewTable(z Zone) (*Table, error) {
 	}
 	t := &Table{zone: wz, base: model.Empty(), overrides: map[model.ServiceName]records{},
 		plans: map[*model.Service]records{}}
-	t.tree.Store(t.bare().t)
+	t.tree.Store(t.bare().tree)
 	return t, nil
 }
 
 // bare starts a tree with the names that do not come from Services.
-func (t *Table) bare() *edit {
-	e := (&tree{zone: t.zone, seed: maphash.MakeSeed()}).edit()
+func (t *Table) bare() edit {
+	e := newTree(t.zone).edit()
 	for _, l := range []string{"svc", "pod", "dns"} {
-		e.put(&entry{name: t.zone.under(l)})
+		e.names.put(&entry{name: t.zone.under(l)})
 	}
-	version := &entry{name: t.zone.under("dns-version")}
-	version.add(rrset{qtype: TypeTXT, answers: 1, whole: true, body: appendName(nil, TypeTXT, 28800, "\x051.1.0")})
-	e.put(version)
+	e.names.put(&entry{name: t.zone.under("dns-version"), sets: []rrset{oneName(TypeTXT, 28800, "\x051.1.0")}})
 	t.nameserver(e, nil)
 	return e
 }
@@ -93,8 +90,8 @@ func (t *Table) SetOptions(o Options) {
 	for name, shown := range t.overrides {
 		t.change(e, name.Namespace, records{}, shown)
 	}
-	e.t.revision, e.t.complete = old.revision, old.complete
-	t.tree.Store(e.t)
+	e.revision, e.complete = old.revision, old.complete
+	t.tree.Store(e.tree)
 }
 
 // serviceAddrs are the addresses that the DNS Service has in the table.
@@ -107,23 +104,21 @@ func (t *Table) serviceAddrs() []netip.Addr {
 }
 
 // nameserver names the server of the zone: the DNS Service where it has addresses, else ns.dns below the domain.
-func (t *Table) nameserver(e *edit, service []netip.Addr) {
+func (t *Table) nameserver(e edit, service []netip.Addr) {
 	host, addrs := t.zone.under("ns", "dns"), t.zone.addrs
 	ns := named{name: host}
 	if len(service) > 0 {
 		host, addrs = t.zone.under(t.zone.service.Name, t.zone.service.Namespace, "svc"), service
 	}
-	r := rrset{qtype: TypeNS, answers: 1, whole: true, body: appendName(nil, TypeNS, t.zone.ttl, host)}
+	r := oneName(TypeNS, t.zone.ttl, host)
 	target := uint16(headerLen + len(t.zone.domain) + 4 + len(r.body) - len(host))
 	for _, a := range addrs {
 		ns.items = append(ns.items, item{addr: a})
-		r.body = appendAddr(r.body, 0xC000|target, t.zone.ttl, a)
+		r.body += string(appendAddr(nil, 0xC000|target, t.zone.ttl, a))
 		r.extra++
 	}
-	e.put(render(ns, t.zone.ttl))
-	apex := &entry{name: t.zone.domain}
-	apex.add(r)
-	e.put(apex)
+	e.names.put(render(ns, t.zone.ttl))
+	e.names.put(&entry{name: t.zone.domain, sets: []rrset{r}})
 }
 
 // Name is the component's name in reports of package apply.
@@ -152,7 +147,7 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var e *edit // mostly nothing goes
+	var e edit // mostly nothing goes
 	changes := t.roundTo(next).changes
 	for i := range changes {
 		c := &changes[i]
@@ -163,14 +158,14 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 		if kept.equal(c.shown) {
 			continue
 		}
-		if e == nil {
+		if e.tree == nil {
 			e = t.tree.Load().edit()
 		}
 		t.change(e, c.name.Namespace, c.shown, kept)
 		t.overrides[c.name], c.shown = kept, kept
 	}
-	if e != nil {
-		t.tree.Store(e.t)
+	if e.tree != nil {
+		t.tree.Store(e.tree)
 	}
 	return nil
 }
@@ -213,9 +208,9 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 		t.refer(e, ns, existence(next.HasNamespace(ns))-existence(t.base.HasNamespace(ns)))
 	}
 	t.base, t.round, t.restored = next, round{}, false
-	e.t.revision = next.Revision
-	e.t.complete = e.t.complete || next.Complete
-	t.tree.Store(e.t)
+	e.revision = next.Revision
+	e.complete = e.complete || next.Complete
+	t.tree.Store(e.tree)
 	return nil
 }
 
@@ -292,30 +287,30 @@ func (t *Table) plan(s *model.Service, n *model.Node) records {
 }
 
 // change replaces the records of one Service. Names with equal contents are not touched.
-func (t *Table) change(e *edit, namespace string, from, to records) {
+func (t *Table) change(e edit, namespace string, from, to records) {
 	i := 0
 	for _, n := range to.names {
 		for ; i < len(from.names) && from.names[i].name < n.name; i++ {
-			e.delete(from.names[i].name)
+			e.names.delete(from.names[i].name)
 		}
 		if i < len(from.names) && from.names[i].name == n.name {
 			if i++; from.names[i-1].equal(n) {
 				continue
 			}
 		}
-		e.put(render(n, e.t.zone.ttl))
+		e.names.put(render(n, e.zone.ttl))
 	}
 	for ; i < len(from.names); i++ {
-		e.delete(from.names[i].name)
+		e.names.delete(from.names[i].name)
 	}
 	for _, p := range from.pointers {
 		if _, ok := slices.BinarySearchFunc(to.pointers, p, pointer.compare); !ok {
-			point(e, p, false)
+			e.point(p.addr, p.below(from.service), false)
 		}
 	}
 	for _, p := range to.pointers {
 		if _, ok := slices.BinarySearchFunc(from.pointers, p, pointer.compare); !ok {
-			point(e, p, true)
+			e.point(p.addr, p.below(to.service), true)
 		}
 	}
 	t.refer(e, namespace, existence(len(to.names) > 0)-existence(len(from.names) > 0))
@@ -328,34 +323,9 @@ func existence(yes bool) int {
 	return 0
 }
 
-// point adds or removes one pointer of an address that several Services may name.
-func point(e *edit, p pointer, add bool) {
-	name := ReverseName(p.addr)
-	var ps []pointer
-	if old := e.find(name); old != nil {
-		ps = slices.Clone(old.pointers)
-	}
-	i, found := slices.BinarySearchFunc(ps, p, pointer.compare)
-	if found {
-		ps = slices.Delete(ps, i, i+1)
-	}
-	if add {
-		ps = slices.Insert(ps, i, p)
-	}
-	if len(ps) == 0 {
-		e.delete(name)
-		return
-	}
-	n := &entry{name: name, pointers: ps}
-	if ps[0].cluster {
-		n = n.withPointers(e.t.zone.ttl)
-	}
-	e.put(n)
-}
-
 // refer counts the reasons for the name of a namespace to exist: the namespace itself, and every Service in it with
 // names.
-func (t *Table) refer(e *edit, namespace string, delta int) {
+func (t *Table) refer(e edit, namespace string, delta int) {
 	for _, kind := range []string{"svc", "pod"} {
 		name := t.zone.under(namespace, kind)
 		hidden := !t.zone.options.exposed(namespace) || kind == "pod" && t.zone.options.Pods == PodsDisabled
@@ -363,13 +333,13 @@ func (t *Table) refer(e *edit, namespace string, delta int) {
 			continue
 		}
 		refs := delta
-		if old := e.find(name); old != nil {
+		if old := e.names.find([]byte(name)); old != nil {
 			refs += old.refs
 		}
 		if refs == 0 {
-			e.delete(name)
+			e.names.delete(name)
 		} else {
-			e.put(&entry{name: name, refs: refs})
+			e.names.put(&entry{name: name, refs: refs})
 		}
 	}
 }

@@ -49,15 +49,18 @@ func (r Record) String() string {
 // out.
 func (v View) Records() []Record {
 	var names [][]Record
-	for e := range v.tree.all() {
-		if len(e.pointers) == 0 {
-			names = append(names, e.records())
-			continue
-		}
-		names = append(names, e.withPointers(v.tree.zone.ttl).records())
-		for i, p := range e.pointers {
-			if p.dashed && (i == 0 || p.target != e.pointers[i-1].target) {
-				names = append(names, render(dashedName(p.target, e.pointers), v.tree.zone.ttl).records())
+	for e := range v.tree.names.all() {
+		names = append(names, recordsIn(e.name, e.sets...))
+	}
+	z := v.tree.zone
+	for a := range v.tree.addresses.all() {
+		reverse := ReverseName(a.addr())
+		body, answer := a.appendPTR(nil, z, z.domain, maxMessage-headerLen-len(reverse)-4)
+		names = append(names, recordsIn(reverse, rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}))
+		for i, n := range a.names {
+			if n.dashed && !a.repeats(i) {
+				e := render(a.dashedName(n.name), z.ttl)
+				names = append(names, recordsIn(e.name, e.sets...))
 			}
 		}
 	}
@@ -65,10 +68,11 @@ func (v View) Records() []Record {
 	return slices.Concat(names...)
 }
 
-func (e *entry) records() (out []Record) {
-	name := text(e.name)
-	for _, s := range e.sets {
-		for _, rr := range unpack(question(e.name, s.qtype), s.answers, s.body) {
+// recordsIn returns the records of the sets of a wire name.
+func recordsIn(wire string, sets ...rrset) (out []Record) {
+	name := text(wire)
+	for _, s := range sets {
+		for _, rr := range unpack(question(wire, s.qtype), s.answers, []byte(s.body)) {
 			h := rr.Header()
 			out = append(out, Record{name, h.Ttl, mdns.Type(h.Rrtype).String(), strings.TrimPrefix(rr.String(), h.String())})
 		}

@@ -10,7 +10,9 @@
 //	options.go  the options of CoreDNS's plugin kubernetes
 //	plan.go     computes the names and records of a Service
 //	render.go   turns them into answers in wire format
-//	tree.go     finds the answers of a name, and copies what a change touches
+//	address.go  answers for the addresses, on demand: PTR records, and names such as 10-244-1-5
+//	tree.go     one state of all names and addresses
+//	index.go    finds them, and copies what a change touches
 //	table.go    Table: follows the snapshots, in the phases of package apply
 //	name.go     the name of a question
 //	answer.go   answers a question

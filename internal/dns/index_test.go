@@ -2,30 +2,29 @@ package dns
 
 import (
 	"fmt"
-	"hash/maphash"
 	"testing"
 )
 
 func TestDeletedNamesLeaveNothingInTheTree(t *testing.T) {
 	const names = 5000
-	e := (&tree{seed: maphash.MakeSeed()}).edit()
+	e := newTree(nil).edit()
 	for i := range names {
-		e.put(&entry{name: fmt.Sprint(i)})
+		e.names.put(&entry{name: fmt.Sprint(i)})
 	}
-	full := e.t
+	full := e.tree
 	e = full.edit()
 	for i := range names {
-		e.delete(fmt.Sprint(i))
-		e.delete(fmt.Sprint("unknown", i))
-		if next := fmt.Sprint(i + 1); i+1 < names && e.find(next) == nil {
+		e.names.delete(fmt.Sprint(i))
+		e.names.delete(fmt.Sprint("unknown", i))
+		if next := fmt.Sprint(i + 1); i+1 < names && e.names.find([]byte(next)) == nil {
 			t.Fatalf("%s is gone with %d", next, i)
 		}
 	}
-	if e.t.branches != [1 << rootBits]*branch{} {
+	if e.names.branches != [1 << rootBits]*branch[*entry]{} {
 		t.Error("an empty tree has branches")
 	}
 	for i := range names {
-		if full.find(fmt.Append(nil, i)) == nil {
+		if full.names.find(fmt.Append(nil, i)) == nil {
 			t.Fatalf("the earlier tree has lost %d", i)
 		}
 	}
