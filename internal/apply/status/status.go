@@ -148,3 +148,11 @@ func Reached(revision uint64) func([]Entry) bool {
 		return len(entries) > 0 && !slices.ContainsFunc(entries, behind)
 	}
 }
+
+// Attempted returns a condition for Wait: the node has been through all phases with some revision, with or without
+// errors. A Note does not count, because a component may set it in the middle of the phases.
+func Attempted(node string) func([]Entry) bool {
+	return func(entries []Entry) bool {
+		return slices.ContainsFunc(entries, func(e Entry) bool { return e.Node == node && e.Seen > 0 })
+	}
+}

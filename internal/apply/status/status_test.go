@@ -111,3 +111,16 @@ func TestWaitSeesEveryReport(t *testing.T) {
 		t.Error("an empty board has reached nothing")
 	}
 }
+
+func TestOnlyAReportOfTheNodeItselfIsAnAttempt(t *testing.T) {
+	var b Board
+	b.Note("node1", "corefile", "a directive has no effect")
+	b.Report("", "ingress status", 1, nil)
+	if Attempted("node1")(b.Entries()) {
+		t.Error("a note or the leader's report counts")
+	}
+	b.Report("node1", "nftables", 1, errors.New("no"))
+	if !Attempted("node1")(b.Entries()) {
+		t.Error("a failed attempt does not count")
+	}
+}

@@ -276,7 +276,7 @@ func (a *agent) ingressChanged() {
 func (a *agent) settle(usual func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
-	_ = a.board.Wait(ctx, func(all []status.Entry) bool { return len(all) > 0 })
+	_ = a.board.Wait(ctx, status.Attempted(a.NodeName))
 	usual()
 	for ctx.Err() == nil && !a.services.Settled() {
 		select {
