@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"minato/internal/apply"
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/dns"
 	"minato/internal/dns/corefile"
@@ -117,6 +118,12 @@ func (d *DNS) host() corefile.Host {
 	}
 	return corefile.Host{Domain: d.cfg.Zone.Domain, NoPods: d.cfg.PodExists == nil, Resolvers: resolvers,
 		Pod: d.cfg.Pod}
+}
+
+// publishers lists the parts that follow the snapshots. The Corefile comes first, because new options make the table
+// compute all its names again: a start would hold them twice.
+func (d *DNS) publishers() []apply.Publisher {
+	return []apply.Publisher{d.corefile, d.table, d.lastGood}
 }
 
 // Check returns the problems of a Corefile.

@@ -173,7 +173,7 @@ func (n *Node) connect() error {
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
 		d.corefile.Note = func(text string) { cfg.Board.Note(cfg.Node.Name, d.corefile.Name(), text) }
-		publishers = append(publishers, d.table, d.corefile, d.lastGood)
+		publishers = append(publishers, d.publishers()...)
 		if d.members != nil {
 			publishers = append(publishers, d.members)
 		}

@@ -67,6 +67,34 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 	}
 }
 
+func TestAStartNeverPublishesANameThatTheCorefileHides(t *testing.T) {
+	d, err := NewDNS(DNSConfig{Sockets: handover.New(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Upstreams: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")},
+		Zone:      dns.Zone{Domain: "cluster.local", Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := model.Empty().With(func(e *model.Edit) {
+		e.SetComplete()
+		e.SetDNS(&model.DNSConfig{Corefile: ".:53 {\n kubernetes cluster.local {\n namespaces shown\n }\n}"})
+		for _, namespace := range []string{"shown", "hidden"} {
+			e.SetService(&model.Service{Name: model.ServiceName{Namespace: namespace, Name: "web"},
+				Type: model.TypeExternalName, ExternalName: "example.com"})
+		}
+	})
+	for _, p := range d.publishers() {
+		if err := p.Publish(t.Context(), first, nil); err != nil {
+			t.Fatal(err)
+		}
+		if d.table.View().Resolve("web.hidden.svc.cluster.local").Exists {
+			t.Errorf("the hidden name exists after %s", p.Name())
+		}
+	}
+	if !d.table.View().Resolve("web.shown.svc.cluster.local").Exists {
+		t.Error("the other name does not exist")
+	}
+}
+
 func TestANodeWithoutPartsAnswers(t *testing.T) {
 	n, err := New(config(t))
 	if err != nil {

@@ -49,7 +49,7 @@ func NewPod(cfg Config) (*Pod, error) {
 	metrics.MustRegister(cfg.Metrics...)
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
-		publishers = []apply.Publisher{d.table, d.corefile, d.members, d.lastGood}
+		publishers = append(d.publishers(), d.members)
 		metrics.MustRegister(d.server)
 		n.serve("DNS", p.onceComplete(d.restored, d.server.Run))
 		n.run("names on disk", p.onceComplete(false, d.lastGood.Run))
