@@ -3,6 +3,7 @@ package dns
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -153,6 +154,20 @@ func TestReverseNames(t *testing.T) {
 		{"112.10.in-addr.arpa.", "PTR", "FOREIGN"},
 		{"10.in-addr.arpa.", "PTR", "FOREIGN"},
 	})
+}
+
+func TestAReverseQueryAllocatesNothing(t *testing.T) {
+	v := tableOf(t, with(model.Empty(), numbered(0, 0))).View()
+	for _, addr := range []string{"10.96.0.1", "10.244.0.1"} {
+		q := slices.Grow(question(ReverseName(netip.MustParseAddr(addr)), TypePTR), 512)
+		var n Name
+		var a Answer
+		n.Parse(q[headerLen:])
+		allocs := testing.AllocsPerRun(10, func() { _, a = v.Append(q, &n, TypePTR, 512, 0) })
+		if allocs > 0 || a.Answers != 1 {
+			t.Errorf("%s: %v allocations for %d answers", addr, allocs, a.Answers)
+		}
+	}
 }
 
 func reverseText(a string) string { return text(ReverseName(netip.MustParseAddr(a))) }

@@ -230,7 +230,7 @@ func Diff(old, new *Snapshot) Changes {
 	if old == nil {
 		old = Empty()
 	}
-	var c Changes
+	c := Changes{Services: slices.Grow([]ServiceChange(nil), max(0, new.Len()-old.Len()))}
 	new.services.Diff(old.services, func(n ServiceName, o, v *Service) {
 		c.Services = append(c.Services, ServiceChange{n, o, v})
 	})
