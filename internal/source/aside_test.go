@@ -343,9 +343,11 @@ func TestAnIngressThatPanicsWithAnotherOneIsTakenWhenThatIsDeleted(t *testing.T)
 func TestAJoinThatPanicsLeavesNoHalfChangedRecords(t *testing.T) {
 	b := complete(source.Service(newService("web", "10.96.0.1", "192.0.2.1")))
 	// The test changes an object that the Builder owns, so that removing its claims panics.
-	twice := source.Service(newService("db", "10.96.0.2", "192.0.2.1"))
-	b.Update(func(b *source.Batch) { b.Services.Set(twice) })
-	twice.Frontends = append(twice.Frontends, twice.Frontends...)
+	b.Update(func(b *source.Batch) { b.Services.Set(source.Service(newService("db", "10.96.0.2", "192.0.2.1"))) })
+	b.Update(func(b *source.Batch) {
+		twice := b.Services.Sorted()[0]
+		twice.Frontends = append(twice.Frontends, twice.Frontends...)
+	})
 	before := b.Current().Revision
 	b.Update(func(b *source.Batch) { b.Services.Delete(web("db")) })
 	want := complete(source.Service(newService("web", "10.96.0.1", "192.0.2.1"))).Current()

@@ -62,7 +62,7 @@ func newBatch() Batch {
 		unread:      map[collection]map[model.ObjectName]model.SetAside{},
 		controllers: controllers{lists: map[Query]*Objects[*ControllerMap]{}, last: map[string]*nginx.Global{}},
 
-		Services:       objects(func(o *ServiceObject) model.ObjectName { return o.Name }),
+		Services:       comparedObjects((*ServiceObject).name, (*ServiceObject).equal),
 		Slices:         comparedObjects((*SliceObject).name, (*SliceObject).equal),
 		Nodes:          objects(func(n *model.Node) model.ObjectName { return model.ObjectName{Name: n.Name} }),
 		Namespaces:     objects(func(n Namespace) model.ObjectName { return model.ObjectName{Name: n.Name} }),

@@ -2,6 +2,7 @@ package source
 
 import (
 	"net/netip"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,9 +23,17 @@ const labelProxyName = "service.kubernetes.io/service-proxy-name"
 // defaultAffinity is the API's default of sessionAffinityConfig.clientIP.timeoutSeconds.
 const defaultAffinity = 10800 * time.Second
 
-// ServiceObject is a Service object on its own: without EndpointSlices, and with every frontend that it asks for, even
-// one that another Service holds.
+// ServiceObject is a Service object on its own: with every frontend that it asks for, even one that another Service
+// holds. Its Slices do not count, and are set only while it is also the Service of a snapshot.
 type ServiceObject struct{ model.Service }
+
+func (o *ServiceObject) name() model.ObjectName { return o.Name }
+
+func (o *ServiceObject) equal(p *ServiceObject) bool {
+	own := *o
+	own.Slices = p.Slices
+	return reflect.DeepEqual(&own, p)
+}
 
 // Service converts an API object. It is pure and never fails: it skips what cannot be used, and adds a Warning. The
 // rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/serviceport.go, proxy/util).

@@ -107,12 +107,12 @@ func (x sharers) remove(r *record) {
 	delete(x.targets, r)
 }
 
-// withShares gives the ports of the new Service of r their shares, and returns it. A port whose shares cannot be read
-// has no endpoints, so it refuses connections.
-func (w *world) withShares(r *record, svc *model.Service) *model.Service {
+// addShares gives the ports of the new Service of r their shares. A port whose shares cannot be read has no endpoints,
+// so it refuses connections.
+func (w *world) addShares(r *record, svc *model.Service) {
 	i := slices.IndexFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.Shares != "" })
 	if i < 0 {
-		return svc
+		return
 	}
 	from := svc.Slices[i]
 	var warn model.Warnings
@@ -140,7 +140,6 @@ func (w *world) withShares(r *record, svc *model.Service) *model.Service {
 		}
 	}
 	svc.Findings.Add(warn.All()...)
-	return svc
 }
 
 // shareJoin joins the shares of one Service with their targets.
@@ -199,7 +198,7 @@ func (j *shareJoin) target(name model.ServiceName) *model.Service {
 	target, known := j.targets[name]
 	if !known {
 		if r := j.world.services[name]; r != nil && r.object != nil {
-			target = r.service(nil)
+			target = &r.withSlices(nil).Service
 		}
 		j.targets[name] = target
 		j.world.sharers.add(j.from, name)

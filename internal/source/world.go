@@ -176,7 +176,7 @@ func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
 	for r := range changed {
 		w.sharers.remove(r)
 		if r.object != nil {
-			e.SetService(w.withShares(r, r.service(w.machines.mark(&r.object.Service, w.claims.held(r)))))
+			e.SetService(w.joinService(r))
 			continue
 		}
 		e.DeleteService(r.name)
@@ -190,9 +190,22 @@ func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
 	}
 }
 
-// service makes the Service of the next snapshot. frontends are those that it asks for and gets.
-func (r *record) service(frontends []model.Frontend) *model.Service {
-	svc := r.object.Service
+// joinService makes the Service of the next snapshot. Usually it differs from its object only in the slices. It then
+// replaces the object, so that it is in memory once.
+func (w *world) joinService(r *record) *model.Service {
+	joined := r.withSlices(w.machines.mark(&r.object.Service, w.claims.held(r)))
+	w.addShares(r, &joined.Service)
+	asWritten := r.object == w.Services.known[r.name] && slices.Equal(joined.Frontends, r.object.Frontends) &&
+		len(joined.Findings) == len(r.object.Findings) && joined.Shares == nil
+	if asWritten {
+		r.object, w.Services.known[r.name] = joined, joined
+	}
+	return &joined.Service
+}
+
+// withSlices returns a copy of the object with its usable slices. frontends are those that it asks for and gets.
+func (r *record) withSlices(frontends []model.Frontend) *ServiceObject {
+	svc := *r.object
 	svc.Frontends = frontends
 	svc.Slices = make([]*model.BackendSlice, 0, len(r.slices))
 	for _, s := range r.slices {
