@@ -156,7 +156,7 @@ func (u *up) startServices(api statuswriter.API) error {
 			}
 			return n.Services.Listening()
 		},
-		ServesTarget: u.servesTarget,
+		ServesTarget: u.servesTarget, Proxy: u.fleet.Nodes[0].Services.Routes,
 	})
 	u.Run("ingress status", ingresses.Run)
 	u.Run("gateway status", gateway.New(gateway.Config{API: api, Listens: u.servesTarget, Changed: targets}).Run)
