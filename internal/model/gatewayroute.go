@@ -12,7 +12,7 @@ import (
 type Route struct {
 	Object
 	Hostnames []string
-	Parents   []RouteParent // one for each parentRef
+	Parents   []RouteParent // one for each parentRef; routes with equal ones may share them
 	Rules     []RouteRule
 }
 
@@ -73,8 +73,17 @@ type RouteParent struct {
 
 // Attachment is a listener that has taken a route.
 type Attachment struct {
-	Listener  ListenerRef
-	Hostnames []string // those of the route that intersect with the listener's; none if the route has none
+	Listener ListenerRef
+	Hostname string // of the listener
+}
+
+// Hostnames returns those of a route's hostnames that intersect with the listener's. The caller must not change them.
+func (a Attachment) Hostnames(ofRoute []string) []string {
+	misses := func(name string) bool { return !HostnamesIntersect(name, a.Hostname) }
+	if !slices.ContainsFunc(ofRoute, misses) {
+		return ofRoute
+	}
+	return slices.DeleteFunc(slices.Clone(ofRoute), misses)
 }
 
 // RouteRule is an entry of spec.rules.

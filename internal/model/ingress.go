@@ -37,7 +37,7 @@ type Ingress struct {
 	Ignored []string
 
 	policy     *RoutePolicy // nil: the default
-	Protection Protection   // requested protection that minato cannot provide
+	protection *Protection  // nil: none
 	Canary     *Canary      // it asks for a share of another Ingress's requests, and has no routes of its own
 	Server     ServerSettings
 	Overrides  Overrides
@@ -77,6 +77,31 @@ func (i *Ingress) SetPolicy(p RoutePolicy) {
 func (i *Ingress) EditPolicy() *RoutePolicy {
 	i.policy = new(*i.Policy())
 	return i.policy
+}
+
+// Protection returns the requested protection that minato cannot provide. Copies of the Ingress share its slices.
+func (i *Ingress) Protection() Protection { return *cmp.Or(i.protection, &Protection{}) }
+
+// SetProtection replaces the protection.
+func (i *Ingress) SetProtection(p Protection) {
+	i.protection = nil
+	if p.Wanted() || p.Hosts || p.From != nil {
+		i.protection = new(p)
+	}
+}
+
+// EditProtection gives the Ingress its own copy of its protection, and returns that for changes.
+func (i *Ingress) EditProtection() *Protection {
+	p := i.Protection()
+	p.Annotations, p.Controller = slices.Clone(p.Annotations), slices.Clone(p.Controller)
+	i.protection = &p
+	return i.protection
+}
+
+// CloseFor adds an annotation, with the reason, to the protection that minato cannot provide.
+func (i *Ingress) CloseFor(annotation string) {
+	p := i.EditProtection()
+	p.Annotations = append(p.Annotations, annotation)
 }
 
 // WrittenIngress has the parts of an Ingress that package source reads again when it knows the class.
@@ -137,7 +162,7 @@ func (i *Ingress) Older(o *Ingress) bool {
 
 // Restricts reports whether the Ingress asks to keep some requests out, with or without success.
 func (i *Ingress) Restricts() bool {
-	return i.Protection.Wanted() || i.Policy().Restricts() || i.Policy().TLS.ChecksClients() ||
+	return i.Protection().Wanted() || i.Policy().Restricts() || i.Policy().TLS.ChecksClients() ||
 		i.Policy().Snippet.Refuses() || i.Policy().Answer != nil && i.Policy().Answer.Status >= 400
 }
 
@@ -333,9 +358,9 @@ func (i *Ingress) writeText(b *strings.Builder) {
 		b.WriteString(" passthrough")
 	}
 	b.WriteString(i.Parameters.KeysText() + "\n")
-	if i.Protection.Wanted() {
-		reasons := slices.Concat(i.Protection.Annotations, i.Protection.Controller)
-		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), i.Protection.Hosts)
+	if i.Protection().Wanted() {
+		reasons := slices.Concat(i.Protection().Annotations, i.Protection().Controller)
+		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), i.Protection().Hosts)
 	}
 	if i.Default != nil {
 		fmt.Fprintf(b, "  default %s\n", i.Default)

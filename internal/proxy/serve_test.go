@@ -114,7 +114,7 @@ func TestAClosedRouteReachesNoBackend(t *testing.T) {
 	var reached atomic.Int32
 	i := w.serve("x", backend(t, func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
 	cp := *i
-	cp.Protection = model.Protection{Annotations: []string{"auth-url"}}
+	cp.SetProtection(model.Protection{Annotations: []string{"auth-url"}})
 	cp.TLS = []model.IngressTLS{{Hosts: []string{"x"}}}
 	next := w.snapshot.With(func(e *model.Edit) { e.SetIngress(&cp) })
 	want := "503 503 Service Unavailable\nThis address asks for a protection that is not available here.\n"

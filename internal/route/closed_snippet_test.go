@@ -17,9 +17,9 @@ func TestAClosedHostHasNoProxyPass(t *testing.T) {
 		return adoptedWith(t, nil, "server-snippet", "location /in { proxy_pass http://b.default.svc; }", "x Prefix /a a")
 	}
 	unknown, canary := passing(), newIngress(t, "canary", "x Prefix /a b")
-	unknown.Protection.Controller = []string{"the ConfigMap has not been read"}
+	unknown.EditProtection().Controller = []string{"the ConfigMap has not been read"}
 	canary.Canary, canary.Server.ClientCertificates = &model.Canary{}, true
-	canary.Protection = model.Protection{Annotations: []string{"auth-tls-secret"}, Hosts: true}
+	canary.SetProtection(model.Protection{Annotations: []string{"auth-tls-secret"}, Hosts: true})
 	for want, plans := range map[string][]*Plan{
 		"a/a b/in": {New(snapshot(passing()))},
 		"503 404":  {New(snapshot(unknown)), New(snapshot(passing(), canary))},

@@ -116,7 +116,7 @@ func oracleOfHost(all []*model.Ingress, is func(string) bool, path string) (serv
 }
 
 func oracleAnswer(i *model.Ingress, b model.IngressBackend) string {
-	if i.Protection.Wanted() {
+	if i.Protection().Wanted() {
 		return "503"
 	}
 	return b.Service

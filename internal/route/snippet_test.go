@@ -19,7 +19,8 @@ func annotate(i *model.Ingress, pairs ...string) *model.Ingress {
 	s := nginx.ReadFor(nil, i.Name.Namespace, all)
 	i.SetPolicy(s.Policy)
 	i.Regex, i.Server.Snippet = s.Regex, s.Server
-	i.Protection, i.Findings = model.Protection{Annotations: s.Closed, Hosts: s.ClosesHosts}, s.Findings
+	i.SetProtection(model.Protection{Annotations: s.Closed, Hosts: s.ClosesHosts})
+	i.Findings = s.Findings
 	return i
 }
 

@@ -113,7 +113,7 @@ func service(p *Plan, host, path string) string {
 
 // protected is the Ingress with an annotation that asks for protection, of its whole hosts or of its paths.
 func protected(i *model.Ingress, hosts bool) *model.Ingress {
-	i.Protection = model.Protection{Annotations: []string{"auth"}, Hosts: hosts}
+	i.SetProtection(model.Protection{Annotations: []string{"auth"}, Hosts: hosts})
 	return i
 }
 

@@ -53,13 +53,13 @@ func TestAnnotationsThatKeepRequestsOut(t *testing.T) {
 		{"NGINX.ingress.kubernetes.io/Auth-Url", "x"},
 	} {
 		i := annotated(c.key, c.value)
-		if got := strings.Join(i.Protection.Annotations, " "); got != c.key ||
-			i.Protection.Hosts != (c.key == "nginx.org/server-snippets") {
-			t.Errorf("%s: %q asks for protection %+v", c.key, c.value, i.Protection)
+		if got := strings.Join(i.Protection().Annotations, " "); got != c.key ||
+			i.Protection().Hosts != (c.key == "nginx.org/server-snippets") {
+			t.Errorf("%s: %q asks for protection %+v", c.key, c.value, i.Protection())
 		}
 	}
 	for _, key := range []string{nginx + "auth-tls-secret", nginx + "auth-tls-verify-client", nginx + "server-snippet"} {
-		if p := annotated(key, "on").Protection; !p.Wanted() || !p.Hosts {
+		if p := annotated(key, "on").Protection(); !p.Wanted() || !p.Hosts {
 			t.Errorf("%s: %+v, want protection of the whole host", key, p)
 		}
 	}
@@ -100,8 +100,8 @@ func TestAnnotationsThatKeepNobodyOut(t *testing.T) {
 		{"kubectl.kubernetes.io/last-applied-configuration", `{"auth-url":1}`, true}, {"note", "x", true},
 	} {
 		i := annotated(c.key, c.value)
-		if i.Protection.Wanted() || i.Canary != nil {
-			t.Errorf("%s: %q keeps everybody out: %+v", c.key, c.value, i.Protection)
+		if i.Protection().Wanted() || i.Canary != nil {
+			t.Errorf("%s: %q keeps everybody out: %+v", c.key, c.value, i.Protection())
 		}
 		if told := strings.Contains(strings.Join(i.Findings.Texts(), "\n"), c.key); told == c.silent {
 			t.Errorf("%s: %q: warnings %q", c.key, c.value, i.Findings)
@@ -118,7 +118,7 @@ func TestServerSnippetsMayKeepRequestsOut(t *testing.T) {
 		"location /x { expires 1y; } deny all;":                                         false, "location /x { if ($a) { return 403; } }": false,
 	} {
 		for _, key := range []string{"custom.example.com/server-snippet", "nginx.org/server-snippets"} {
-			if p := annotated(key, snippet).Protection; p.Wanted() == harmless || p.Hosts == harmless {
+			if p := annotated(key, snippet).Protection(); p.Wanted() == harmless || p.Hosts == harmless {
 				t.Errorf("%s %q: %+v", key, snippet, p)
 			}
 		}

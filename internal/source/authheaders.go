@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 
 	"minato/internal/model"
 	"minato/internal/source/nginx"
@@ -31,8 +30,7 @@ func (w *world) joinAuthHeaders(i *model.Ingress) {
 		err = errors.New(found.problem)
 	}
 	if err != nil {
-		i.Protection.Annotations = append(slices.Clip(i.Protection.Annotations),
-			fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.Prefix, name, err))
+		i.CloseFor(fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.Prefix, name, err))
 		return
 	}
 	access, external := *i.Policy().Access, *i.Policy().Access.External

@@ -34,11 +34,11 @@ func TestHeadersForTheServerOfAuthURL(t *testing.T) {
 		listMaps(b, controllerMap(standardMap, "", c.settings))
 		setMap(b, c.exists, c.data)
 		i := b.Current().Ingress(site)
-		got := strings.Join(i.Protection.Annotations, " ")
+		got := strings.Join(i.Protection().Annotations, " ")
 		for _, h := range i.Policy().Access.External.Set {
 			got += fmt.Sprintf("%s: %s", h.Name, h.Value)
 		}
-		if !strings.Contains(got, c.want) || i.Protection.Wanted() == strings.HasPrefix(c.want, "X-") {
+		if !strings.Contains(got, c.want) || i.Protection().Wanted() == strings.HasPrefix(c.want, "X-") {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

@@ -108,8 +108,7 @@ func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.
 }
 
 func closeForSecret(i *model.Ingress, annotation string, secret model.ObjectName, err error) {
-	i.Protection.Annotations = append(slices.Clip(i.Protection.Annotations),
-		fmt.Sprintf("%s%s (Secret %s: %v)", nginx.Prefix, annotation, secret, err))
+	i.CloseFor(fmt.Sprintf("%s%s (Secret %s: %v)", nginx.Prefix, annotation, secret, err))
 }
 
 // joinClientCAs closes the hosts of an Ingress if its CAs cannot be used.
@@ -119,7 +118,7 @@ func (w *world) joinClientCAs(i *model.Ingress) {
 	var err error
 	if a.Authorities, _, err = w.authoritiesFor(i, a.Secret); err != nil {
 		closeForSecret(i, "auth-tls-secret", a.Secret, err)
-		i.Protection.Hosts, i.EditPolicy().TLS.Clients = true, nil
+		i.EditProtection().Hosts, i.EditPolicy().TLS.Clients = true, nil
 	}
 }
 

@@ -60,7 +60,7 @@ func (a adoption) outcome(t *testing.T) string {
 	switch i := a.build(t).Current().Ingress(site); {
 	case !i.Served:
 		return "not served"
-	case i.Protection.Wanted():
+	case i.Protection().Wanted():
 		return "closed"
 	default:
 		all := strings.Fields(strings.Join(i.Policy().Attributes(), " ") + " " + i.Policy().Upstream.String())
@@ -210,14 +210,14 @@ func TestACanaryWeightAboveTheTotalIsAllRequests(t *testing.T) {
 func TestAnIngressFollowsTheSecretOfAnAnnotationWithAnotherPrefix(t *testing.T) {
 	b := adoption{flags: "--annotations-prefix=edge.test",
 		annotations: keys{"edge.test/auth-type": "basic", "edge.test/auth-secret": "users"}}.build(t)
-	if !b.Current().Ingress(site).Protection.Wanted() {
+	if !b.Current().Ingress(site).Protection().Wanted() {
 		t.Error("it is open without the Secret")
 	}
 	b.Update(func(b *source.Batch) {
 		b.Passwords.Set(source.Passwords(&corev1.Secret{Data: map[string][]byte{"auth": []byte("ada:{PLAIN}secret")},
 			ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
 	})
-	if i := b.Current().Ingress(site); i.Protection.Wanted() || !i.Policy().Access.Basic.Passwords.Match("ada", "secret") {
-		t.Errorf("with the Secret: %v", i.Protection)
+	if i := b.Current().Ingress(site); i.Protection().Wanted() || !i.Policy().Access.Basic.Passwords.Match("ada", "secret") {
+		t.Errorf("with the Secret: %v", i.Protection())
 	}
 }

@@ -151,7 +151,7 @@ func (w *world) joinController(i *model.Ingress) {
 		i.Findings.Add(model.ConfigMapUnusable.Findingf("%s", c.warning))
 	}
 	if c.unknown != "" {
-		i.Protection.Controller = []string{c.unknown}
+		i.EditProtection().Controller = []string{c.unknown}
 	}
 	if c.settings == nil {
 		return
@@ -166,7 +166,7 @@ func (w *world) joinController(i *model.Ingress) {
 		if c.global != nil {
 			where = "ConfigMap " + c.global.ConfigMap.String()
 		}
-		i.Protection.Controller = []string{fmt.Sprintf("minato cannot give the protection that these keys of %s "+
+		i.EditProtection().Controller = []string{fmt.Sprintf("minato cannot give the protection that these keys of %s "+
 			"ask for: %s; remove them if everybody may have access", where, strings.Join(closed, ", "))}
 	}
 	if w.Policy.TrustsProxies { // minato's own flags decide

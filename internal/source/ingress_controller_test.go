@@ -83,8 +83,8 @@ func listMaps(b *source.Builder, maps ...*corev1.ConfigMap) string {
 		}
 	})
 	i := b.Current().Ingress(site)
-	if i.Protection.Wanted() {
-		return fmt.Sprint("closed ", i.Protection.Annotations, i.Protection.Controller)
+	if i.Protection().Wanted() {
+		return fmt.Sprint("closed ", i.Protection().Annotations, i.Protection().Controller)
 	}
 	return strings.Join(i.Policy().Attributes(), " ")
 }
@@ -186,7 +186,7 @@ func TestWhichConfigMapCounts(t *testing.T) {
 
 func TestIngressesFollowTheConfigMapOfIngressNginx(t *testing.T) {
 	b := takeover{}.start()
-	if s := b.Current(); s.IngressesKnown || !s.Ingress(site).Protection.Wanted() {
+	if s := b.Current(); s.IngressesKnown || !s.Ingress(site).Protection().Wanted() {
 		t.Error("the Ingress is served before the ConfigMap is known")
 	}
 	if got := listMaps(b); got != "" || !b.Current().IngressesKnown {

@@ -28,7 +28,7 @@ func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
 			false, false},
 	} {
 		i := c.build(t).Current().Ingress(site)
-		closed := i.Protection.Wanted() || len(i.Server.Snippet.ClosedParts()) > 0
+		closed := i.Protection().Wanted() || len(i.Server.Snippet.ClosedParts()) > 0
 		if closed != c.closed || len(i.Findings) > 0 != c.reported {
 			t.Errorf("%+v: closed: %t, warnings: %q", c, closed, i.Findings)
 		}

@@ -137,7 +137,7 @@ func (w *world) joinParameters(i *model.Ingress) {
 	}
 	i.Findings.Add(c.Findings...)
 	if len(c.Unprotected) > 0 {
-		i.Protection.Controller = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s", i.Class,
+		i.EditProtection().Controller = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s", i.Class,
 			strings.Join(c.Unprotected, ", "))}
 	}
 }

@@ -126,8 +126,7 @@ func (w *world) joinPasswords(i *model.Ingress) {
 		found = s.mapped
 	}
 	if basic.Passwords = found.passwords; found.problem != "" && basic.Secret != "" { // no name: closed already
-		i.Protection.Annotations = append(slices.Clip(i.Protection.Annotations),
-			fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))
+		i.CloseFor(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))
 	}
 	if found.warning != "" {
 		i.Findings.Add(model.SecretUnusable.Findingf("Secret %s: %s", basic.Secret, found.warning))

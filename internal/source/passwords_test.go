@@ -24,7 +24,7 @@ func protectedBy(t *testing.T, kind string, data map[string]string) *model.Ingre
 	i := newIngress("site", "")
 	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "users", Map: kind == "auth-map"}}
 	b := withIngresses(nil, i)
-	if got := b.Current().Ingress(site); !got.Protection.Wanted() {
+	if got := b.Current().Ingress(site); !got.Protection().Wanted() {
 		t.Error("without its Secret, the Ingress is open")
 	}
 	if data != nil {
@@ -62,8 +62,8 @@ func TestPasswords(t *testing.T) {
 	} {
 		i := protectedBy(t, c.kind, c.data)
 		p := i.Policy().Access.Basic.Passwords
-		if p.Match("ada", "secret") != c.open || i.Protection.Wanted() != c.closed {
-			t.Errorf("%s: ada may log in: %t, closed because of %q", name, p.Match("ada", "secret"), i.Protection.Annotations)
+		if p.Match("ada", "secret") != c.open || i.Protection().Wanted() != c.closed {
+			t.Errorf("%s: ada may log in: %t, closed because of %q", name, p.Match("ada", "secret"), i.Protection().Annotations)
 		}
 		if got := strings.Join(i.Findings.Texts(), "; "); !strings.Contains(got, c.warning) ||
 			(got == "") != (c.warning == "") ||

@@ -64,7 +64,8 @@ func (p Policy) placeIngress(i *model.Ingress) {
 	}
 	if a := i.Policy().Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && i.Controller != nil &&
 		p.missesProxyProtocol(i.Controller) {
-		i.Protection.Controller = append(slices.Clip(i.Protection.Controller),
+		closed := i.EditProtection()
+		closed.Controller = append(closed.Controller,
 			"its lists of addresses would see the load balancer and not the client: "+p.noProxyProtocol(class))
 	}
 }

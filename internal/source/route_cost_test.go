@@ -2,10 +2,7 @@ package source_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 
 	"minato/internal/model"
@@ -70,35 +67,5 @@ func TestAChangeCostsOnlyTheRoutesThatUseIt(t *testing.T) {
 	}
 	if c := shown.Port(route.IngressPort(true)).Certificate("unknown"); c == nil || c != b.Current().DefaultCertificate {
 		t.Error("the plan lacks the new default certificate")
-	}
-}
-
-func TestTwoPlansShareOnlyTheSameIngresses(t *testing.T) {
-	b, r := withIngresses(nil), rand.New(rand.NewPCG(1, 2))
-	proxy, writer := route.New(b.Current()), route.New(b.Current())
-	text := func(p *route.Plan) string {
-		var all strings.Builder
-		if err := p.WriteText(&all); err != nil {
-			t.Fatal(err)
-		}
-		return fmt.Sprint(&all, p.Findings(web("0")))
-	}
-	draw := func() string { return strconv.Itoa(r.IntN(4)) }
-	for range 200 {
-		i := newIngress(draw(), draw())
-		i.Rules = []model.IngressRule{{Host: draw(),
-			Paths: []model.IngressPath{{Path: "/", Backend: model.IngressBackend{Service: draw()}}}}}
-		b.Update(func(b *source.Batch) { b.Ingresses.Delete(web(draw())); b.Ingresses.Set(i) })
-		lags := r.IntN(2) == 0
-		if !lags {
-			proxy = proxy.Next(b.Current())
-		}
-		writer = writer.Next(b.Current()).Sharing(proxy)
-		if got, want := text(writer), text(route.New(b.Current())); got != want {
-			t.Fatalf("got\n%s\nwant\n%s", got, want)
-		}
-		if len(writer.Hosts()) == 0 || !lags && !slices.Equal(writer.Hosts(), proxy.Hosts()) {
-			t.Fatal("the plans do not share their hosts")
-		}
 	}
 }

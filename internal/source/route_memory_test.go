@@ -13,13 +13,14 @@ import (
 	"strings"
 	"testing"
 
+	"minato/internal/dns"
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
 	"minato/internal/source/file"
 )
 
-var heapProfiles = flag.String("heap-profiles", "", "folder for the profiles of TestTheLiveHeapOfARoute")
+var heapProfiles = flag.String("heap-profiles", "", "folder for the profiles of the tests of the live heap")
 
 // In these manifests, # is the number of a route, and @ the end of an address. They have what the API and minato add.
 const (
@@ -55,7 +56,8 @@ const (
    rules: [{host: app-#.example.com,
      http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app-#, port: {number: 80}}}}]}}]},
  status: {loadBalancer: {ingress: [{ip: 192.0.2.1}]}}}
----
+---` + usualService
+	usualService = `
 {apiVersion: v1, kind: Service, metadata: {` + storedName + `},
  spec: {clusterIP: 10.96.@, selector: {app: app-#}, ports: [{port: 80}]}}
 ---
@@ -71,9 +73,9 @@ func TestTheLiveHeapOfARoute(t *testing.T) {
 		name, manifest string
 		limit          int64
 	}{
-		{"Ingress", plainIngress, 2800},
-		{"HTTPRoute", plainRoute, 3000},
-		{"Ingress with Service, certificate and annotations", usualIngress, 9400},
+		{"Ingress", plainIngress, 2700},
+		{"HTTPRoute", plainRoute, 2700},
+		{"Ingress with Service, certificate and annotations", usualIngress, 8600},
 	} {
 		planRoutes(t, c.manifest, 1) // fills the caches of the decoders
 		before := liveHeap()
@@ -88,6 +90,35 @@ func TestTheLiveHeapOfARoute(t *testing.T) {
 		if err := plan.WriteText(&text); err != nil || strings.Count(text.String(), "-> default/") < routes {
 			t.Errorf("%s: the plan lacks routes: %v\n%.2000s", c.name, err, &text)
 		}
+	}
+}
+
+func TestTheLiveHeapOfAServiceInDNS(t *testing.T) {
+	const services, limit = 1250, 3000
+	publish := func(services int) (*source.Builder, *dns.Table) {
+		b := source.NewBuilder()
+		fillRoutes(t, b, usualService, services)
+		names, err := dns.NewTable(dns.Zone{Domain: "cluster.local"})
+		if err == nil {
+			err = names.Publish(t.Context(), b.Current(), nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return b, names
+	}
+	publish(1)
+	before := liveHeap()
+	b, names := publish(services)
+	each := (liveHeap() - before) / services
+	t.Logf("Service: %d bytes", each)
+	if each > limit {
+		t.Errorf("the limit is %d bytes", limit)
+	}
+	writeHeapProfile(t, "Service")
+	runtime.KeepAlive(b)
+	if records := len(names.View().Records()); records < 7*services {
+		t.Errorf("there are only %d records", records)
 	}
 }
 

@@ -278,7 +278,7 @@ func startMinato(t *testing.T, c installation, objects cluster) *side {
 		if *show {
 			var text bytes.Buffer
 			for i := range s.snapshot.Ingresses() {
-				fmt.Fprintf(&text, "Ingress %s: warnings %q, protection %+v\n", i.Name, i.Findings, i.Protection)
+				fmt.Fprintf(&text, "Ingress %s: warnings %q, protection %+v\n", i.Name, i.Findings, i.Protection())
 			}
 			t.Logf("minato:\n%s%s", &text, errorLog.String())
 		}

@@ -74,7 +74,7 @@ func ofRoute(r *model.Route) (all []claim) {
 			continue
 		}
 		for _, a := range p.Attachments {
-			for _, name := range a.Hostnames {
+			for _, name := range a.Hostnames(r.Hostnames) {
 				all = append(all, claim{name, r.Ref, r.Created.Unix(), p.Gateway, a.Listener})
 			}
 		}

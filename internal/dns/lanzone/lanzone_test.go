@@ -58,12 +58,12 @@ func gateway(name string, created int64, at, hostname string, valid bool) change
 }
 
 func route(name string, created int64, hostname string, accepted bool, gateways ...string) change {
-	r := &model.Route{Object: object(model.KindHTTPRoute, name, created)}
+	r := &model.Route{Object: object(model.KindHTTPRoute, name, created), Hostnames: []string{hostname}}
 	for _, name := range gateways {
 		g := object(model.KindGateway, name, 0).Ref
 		r.Parents = append(r.Parents, model.RouteParent{Gateway: g.ObjectName, Served: true,
 			Conditions:  model.Conditions{{Type: model.Accepted, True: accepted}},
-			Attachments: []model.Attachment{{Listener: model.ListenerRef{Owner: g}, Hostnames: []string{hostname}}}})
+			Attachments: []model.Attachment{{Listener: model.ListenerRef{Owner: g}}}})
 	}
 	return func(e *model.Edit) { e.GatewayAPI().Routes = e.GatewayAPI().Routes.Set(r.Ref, r) }
 }

@@ -38,10 +38,10 @@ func hostsOf(r *model.Route) map[hostKey]model.ObjectName {
 	all := map[hostKey]model.ObjectName{}
 	for _, p := range r.Parents {
 		for _, a := range p.Attachments {
-			if len(a.Hostnames) == 0 {
+			if len(r.Hostnames) == 0 {
 				all[hostKey{a.Listener, ""}] = p.Gateway
 			}
-			for _, name := range a.Hostnames {
+			for _, name := range a.Hostnames(r.Hostnames) {
 				all[hostKey{a.Listener, name}] = p.Gateway
 			}
 		}

@@ -137,7 +137,7 @@ func (r *rule) rank(age uint16) table.Rank {
 // warnOfUnshared reports the annotations that ingress-nginx would also apply to the rules of other namespaces.
 func (h *host) warnOfUnshared(all []*model.Ingress) {
 	for _, i := range all {
-		if i.Adopted && (i.Protection.Hosts || i.Server != model.ServerSettings{}) {
+		if i.Adopted && (i.Protection().Hosts || i.Server != model.ServerSettings{}) {
 			h.note(i.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet and its settings for "+
 				"TLS do not count for the rules without a host of other namespaces; give the rules a host, or set --share-hosts"))
 		}

@@ -20,8 +20,8 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 		return Report{}
 	}
 	out := Report{Findings: slices.Clone(i.Findings)}
-	if i.Served && i.Protection.Wanted() {
-		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(i.Protection, false).String()))
+	if i.Served && i.Protection().Wanted() {
+		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(i.Protection(), false).String()))
 	}
 	for key := range hostKeys(i) {
 		if host, _ := c.reports.Get(key); host != nil {

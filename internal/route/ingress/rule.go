@@ -42,7 +42,7 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 			r.ErrorPool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}.OrNil()
 		}
 	}
-	protection := i.Protection
+	protection := i.Protection()
 	a := i.Policy().Access
 	if a != nil && a.External != nil && a.External.Host == "" && host == "" && !protection.Wanted() {
 		// The client would choose the server that lets it in.

@@ -13,7 +13,7 @@ import (
 // closeHost extends protection of a whole host, such as client certificates, to its other rules. Of a canary,
 // ingress-nginx ignores snippets, but not certificates.
 func (h *host) closeHost(i *model.Ingress) {
-	whole := i.Protection.Hosts && (i.Canary == nil || i.Server.ClientCertificates)
+	whole := i.Protection().Hosts && (i.Canary == nil || i.Server.ClientCertificates)
 	if !whole && !i.Server.VerifiesBackends {
 		return
 	}
@@ -23,7 +23,7 @@ func (h *host) closeHost(i *model.Ingress) {
 	for _, r := range h.all() {
 		secure := r.Pool().Upstream.Protocol.TLS() && !r.Passthrough
 		if !r.Closed() && (whole || secure) {
-			r.close(model.Protection{Annotations: i.Protection.Annotations, Hosts: whole, From: &i.Name})
+			r.close(model.Protection{Annotations: i.Protection().Annotations, Hosts: whole, From: &i.Name})
 		}
 	}
 }

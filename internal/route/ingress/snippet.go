@@ -70,7 +70,7 @@ func (h *host) addSnippets(rules []claimedRule) {
 		}
 	}
 	closed := func(r claimedRule) bool {
-		return r.ingress.Protection.Hosts || len(r.ingress.Protection.Controller) > 0
+		return r.ingress.Protection().Hosts || len(r.ingress.Protection().Controller) > 0
 	}
 	if len(rules) > 0 && !slices.ContainsFunc(rules, closed) {
 		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))

@@ -18,6 +18,7 @@ func (j *join) commitRoute(exists bool) {
 	var groups []model.ObjectRef
 	if exists {
 		r, groups = j.joinRoute()
+		r.Parents = j.graph.shared.attached.share(r.Parents)
 	}
 	j.graph.assign(j.vertex, groups...)
 	var changed bool
@@ -53,7 +54,7 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 		var taking []admission
 		taking, refusals[i] = j.attach(p, of)
 		for _, l := range taking {
-			p.Attachments = append(p.Attachments, model.Attachment{Listener: l.ref, Hostnames: j.hostnamesAt(l)})
+			p.Attachments = append(p.Attachments, l.attachment())
 			if j.Ref.Kind == model.KindTCPRoute || j.Ref.Kind == model.KindUDPRoute {
 				b.groups = append(b.groups, model.ObjectRef{Kind: streamsOf, ObjectName: of.gateway})
 			} else {
@@ -132,7 +133,7 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 		case !j.admits(l.namespaces, j.Ref.Namespace):
 			excluded = true
 			reasons = append(reasons, fmt.Sprintf("listener %s takes routes %s", l.ref.Name, l.namespaces))
-		case len(j.route.hostnames) > 0 && len(j.hostnamesAt(l)) == 0:
+		case len(j.route.hostnames) > 0 && len(l.attachment().Hostnames(j.route.hostnames)) == 0:
 			allowing = append(allowing, l)
 		default:
 			taking = append(taking, l)
@@ -173,11 +174,6 @@ func describe(all []admission, detail func(admission) string) string {
 	return strings.Join(texts, ", ")
 }
 
-// hostnamesAt returns the hostnames of the route that intersect with that of a listener.
-func (j *join) hostnamesAt(l admission) []string {
-	misses := func(name string) bool { return !model.HostnamesIntersect(name, l.hostname) }
-	if !slices.ContainsFunc(j.route.hostnames, misses) {
-		return j.route.hostnames
-	}
-	return slices.DeleteFunc(slices.Clone(j.route.hostnames), misses)
+func (l admission) attachment() model.Attachment {
+	return model.Attachment{Listener: l.ref, Hostname: l.hostname}
 }

@@ -32,6 +32,7 @@ func (r *recent[T]) share(v T) T {
 type sharedParts struct {
 	statuses   recent[*model.Reported]
 	parents    recent[[]model.ParentRef]
+	attached   recent[[]model.RouteParent]
 	conditions recent[model.Conditions]
 	reads      recent[[]model.ObjectRef]
 }

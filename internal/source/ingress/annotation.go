@@ -116,6 +116,7 @@ func isPublicEntryPoint(value string) bool {
 // demandsOf reads what the annotations of an Ingress ask for, but for those in known. It returns those of ingress
 // controllers that have no effect.
 func demandsOf(out *model.Ingress, annotations map[string]string, known map[string]bool) (ignored []string) {
+	p := out.Protection()
 	for key, value := range annotations {
 		if known[key] {
 			continue
@@ -128,15 +129,16 @@ func demandsOf(out *model.Ingress, annotations map[string]string, known map[stri
 			out.Regex = true
 			ignored = append(ignored, key)
 		case demandPaths, demandHosts:
-			out.Protection.Annotations = append(out.Protection.Annotations, key)
-			out.Protection.Hosts = out.Protection.Hosts || kind == demandHosts
+			p.Annotations = append(p.Annotations, key)
+			p.Hosts = p.Hosts || kind == demandHosts
 		default:
 			if foreign {
 				ignored = append(ignored, key)
 			}
 		}
 	}
-	slices.Sort(out.Protection.Annotations)
+	slices.Sort(p.Annotations)
+	out.SetProtection(p)
 	slices.Sort(ignored)
 	return ignored
 }

@@ -44,9 +44,10 @@ func OnlyMatching(o *networkingv1.Ingress) *networkingv1.Ingress {
 func ClosedPaths(i *model.Ingress) *model.Ingress {
 	out := *i
 	out.Findings, out.Written = nil, nil
-	out.Protection.Hosts = i.Protection.Hosts || i.Policy().TLS.ChecksClients()
 	out.SetPolicy(model.RoutePolicy{Rewrite: i.Policy().Rewrite}) // it makes the paths regular expressions
-	out.Protection.Annotations = []string{"all of them (the Ingress is set aside)"}
+	closed := out.EditProtection()
+	closed.Annotations = []string{"all of them (the Ingress is set aside)"}
+	closed.Hosts = closed.Hosts || i.Policy().TLS.ChecksClients()
 	if i.Canary != nil {
 		out.Canary = &model.Canary{} // it gets no share
 	}
@@ -58,7 +59,7 @@ func ClosedPaths(i *model.Ingress) *model.Ingress {
 func ClosedHosts(i *model.Ingress) *model.Ingress {
 	out := ClosedPaths(i)
 	out.SetPolicy(model.RoutePolicy{})
-	out.Regex, out.Passthrough, out.Rules, out.Protection.Hosts = false, false, nil, true
+	out.Regex, out.Passthrough, out.Rules, out.EditProtection().Hosts = false, false, nil, true
 	for _, r := range i.Rules {
 		if r.Paths = nil; !r.Alias {
 			r.Paths = []model.IngressPath{{Path: "/"}}

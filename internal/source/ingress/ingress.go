@@ -136,7 +136,7 @@ func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
 	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
 	out.SetPolicy(n.Policy)
 	out.Regex, out.Canary, out.Passthrough = n.Regex, n.Canary, n.Passthrough
-	out.Protection = model.Protection{Annotations: n.Closed, Hosts: n.ClosesHosts}
+	out.SetProtection(model.Protection{Annotations: n.Closed, Hosts: n.ClosesHosts})
 	addAliases(out, n.Aliases, n.WWW)
 	w.Add(n.Findings...)
 	out.Server, out.Overrides = serverSettings(all), overrides(all)
@@ -159,7 +159,9 @@ func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
 	if slices.Sort(useless); len(useless) > 0 {
 		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", Shortened(useless)))
 	}
-	out.Protection.Annotations = fewReasons(out.Protection.Annotations)
+	if closed := out.Protection().Annotations; len(closed) > 0 {
+		out.EditProtection().Annotations = fewReasons(closed)
+	}
 	out.Findings = w.All()
 }
 

@@ -33,7 +33,7 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 			withoutHabits(i)
 		}
 		if !like(controller) && !like(i.Class) {
-			i.Protection = model.Protection{}
+			i.SetProtection(model.Protection{})
 		}
 		for key := range o.Annotations {
 			i.OtherNginx = i.OtherNginx || strings.HasPrefix(key, "nginx.org/")

@@ -51,8 +51,8 @@ func (c *collection) withOwners(s *model.Snapshot) *model.Snapshot {
 			case c.ofMinato(i.Class):
 				changed.Adopted = false
 				e.SetIngress(&changed)
-			case i.Protection.Wanted():
-				changed.Protection = model.Protection{}
+			case i.Protection().Wanted():
+				changed.SetProtection(model.Protection{})
 				changed.Findings.Add(model.UncheckedObject.Findingf("the protection of Ingress %s: if minato serves its "+
 					"class, its requests are refused; `minato migrate ingress` says why", i.Name))
 				e.SetIngress(&changed)

@@ -28,7 +28,7 @@ func TestAClassIsClosedIfItsConfigMapMayNotBeRead(t *testing.T) {
 	})
 	b := start(t, client, func(b *source.Batch) { b.Policy.TakeOverClass = taken })
 	eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesKnown })
-	if got := fmt.Sprint(b.Current().Ingress(model.NameOf(old)).Protection); !strings.Contains(got, "no right") {
+	if got := fmt.Sprint(b.Current().Ingress(model.NameOf(old)).Protection()); !strings.Contains(got, "no right") {
 		t.Errorf("the Ingress that is taken over has %s", got)
 	}
 	if !adaMayEnter(b.Current()) {

@@ -40,7 +40,7 @@ var (
 // adaMayEnter reports whether the site is open to the user in the Secret.
 func adaMayEnter(s *model.Snapshot) bool {
 	i := s.Ingress(model.NameOf(site))
-	return i != nil && !i.Protection.Wanted() && i.Policy().Access.Basic.Passwords.Match("ada", "secret")
+	return i != nil && !i.Protection().Wanted() && i.Policy().Access.Basic.Passwords.Match("ada", "secret")
 }
 
 // TestOnlyNamedObjectsAreRead: passwords and headers arrive as soon as an Ingress names their Secret and their ConfigMap.
@@ -81,7 +81,7 @@ func TestIngressesFollowTheParametersOfTheirClass(t *testing.T) {
 	b := start(t, client)
 	ingress := func(s *model.Snapshot) *model.Ingress { return s.Ingress(model.NameOf(site)) }
 	eventually(t, b, "closed without the ConfigMap",
-		func(s *model.Snapshot) bool { return s.IngressesKnown && ingress(s).Protection.Wanted() })
+		func(s *model.Snapshot) bool { return s.IngressesKnown && ingress(s).Protection().Wanted() })
 	watches := func(a clienttesting.Action) bool { return a.GetVerb() == "watch" && a.GetNamespace() == "admin" }
 	for !slices.ContainsFunc(client.Actions(), watches) { // the fake API may lose what is created before that
 		time.Sleep(time.Millisecond)
@@ -92,7 +92,7 @@ func TestIngressesFollowTheParametersOfTheirClass(t *testing.T) {
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, b, "open with it", func(s *model.Snapshot) bool { return !ingress(s).Protection.Wanted() })
+	eventually(t, b, "open with it", func(s *model.Snapshot) bool { return !ingress(s).Protection().Wanted() })
 	i := ingress(b.Current())
 	if u := i.Policy().Upstream; u.Read.Seconds() != 9 || u.Send.Seconds() != 5 || !i.Findings.Has(model.SettingIgnored) {
 		t.Errorf("got %+v and %v, want the annotation before the key, and the typo reported", u, i.Findings)
@@ -154,7 +154,7 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 // may not be read lacks them. Both say which right is missing, and the others are served.
 func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 	for resource, said := range map[string]func(*model.Ingress) []string{
-		"secrets":    func(i *model.Ingress) []string { return i.Protection.Annotations },
+		"secrets":    func(i *model.Ingress) []string { return i.Protection().Annotations },
 		"configmaps": func(i *model.Ingress) []string { return i.Findings.Texts() },
 	} {
 		t.Run(resource, func(t *testing.T) {

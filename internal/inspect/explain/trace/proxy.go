@@ -140,8 +140,8 @@ func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Fin
 		return d.Fixf("in %s, name a port of the Service: %s", e.Rule.Source, explain.PortList(service))
 	case e.Rule.Controller != nil && !e.Rule.Controller.TakenOver() && len(e.Rule.Controller.Unprotected) > 0:
 		d.Fix = cause.CorrectParameters
-	case e.Rule.Closed() && i != nil && len(i.Protection.Annotations) > 0 && len(i.Protection.Controller) == 0:
-		d = ingress.ClosedBy(i.Protection, e.Rule.Passthrough)
+	case e.Rule.Closed() && i != nil && len(i.Protection().Annotations) > 0 && len(i.Protection().Controller) == 0:
+		d = ingress.ClosedBy(i.Protection(), e.Rule.Passthrough)
 		return d.Fixf("correct these annotations of %s, or %s", e.Rule.Source, d.Fix)
 	}
 	return d
