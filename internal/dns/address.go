@@ -1,37 +1,26 @@
 package dns
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 )
 
 // address is a ClusterIP or the address of an endpoint, with the names that lead to it. It is immutable. There are very
 // many addresses and few queries about them, so their answers are not prepared.
 type address struct {
-	bytes string    // 4 or 16
-	names []ptrName // sorted; never empty
+	bytes string // 4 or 16
+	// names is sorted, and never empty. A dashed target lacks its first label, so that endpoints share the rest.
+	names []ptrName
 }
 
-// ptrName is a pointer without its address, and without the label that follows from the address.
-type ptrName struct {
-	name            string // wire; if dashed, that of the Service
-	port, times     uint16
-	cluster, dashed bool
-}
+func (a ptrName) compare(b ptrName) int { return pointer{ptrName: a}.compare(pointer{ptrName: b}) }
 
-func (a ptrName) compare(b ptrName) int {
-	return cmp.Or(before(a.cluster, b.cluster), before(b.dashed, a.dashed), strings.Compare(a.name, b.name),
-		cmp.Compare(a.port, b.port), cmp.Compare(a.times, b.times))
-}
-
-// below returns the ptrName of a pointer of the Service with a wire name.
-func (p pointer) below(service string) ptrName {
-	if p.dashed {
-		p.target = service
+// below returns the name for address.names, given the wire name of its Service.
+func (a ptrName) below(service string) ptrName {
+	if a.dashed {
+		a.target = service
 	}
-	return ptrName{p.target, p.port, p.times, p.cluster, p.dashed}
+	return a
 }
 
 func (a *address) key() string { return a.bytes }
@@ -66,7 +55,17 @@ func (e edit) point(addr netip.Addr, name ptrName, add bool) {
 
 // repeats reports whether the i-th name differs from the one before it only in its port.
 func (a *address) repeats(i int) bool {
-	return i > 0 && a.names[i].name == a.names[i-1].name && a.names[i].dashed == a.names[i-1].dashed
+	return i > 0 && a.names[i].target == a.names[i-1].target && a.names[i].dashed == a.names[i-1].dashed
+}
+
+// hasHostname reports whether a name is among those that are not dashed. A pod may be called like its address.
+func (a *address) hasHostname(target []byte) bool {
+	for _, n := range a.names {
+		if n.dashed || n.target == string(target) { // the dashed ones come last
+			return !n.dashed
+		}
+	}
+	return false
 }
 
 // appendPTR appends as many PTR records as fit. A ClusterIP has one, and an endpoint has one for each Service. Their
@@ -82,7 +81,11 @@ func (a *address) appendPTR(msg []byte, z *zone, domain string, limit int) (_ []
 			target = appendDashes(append(target, 0), a.addr())
 			target[0] = byte(len(target) - 1)
 		}
-		target = append(append(target, strings.TrimSuffix(n.name, z.domain)...), domain...)
+		target = append(target, n.target...)
+		if n.dashed && a.hasHostname(target) {
+			continue
+		}
+		target = append(target[:len(target)-len(z.domain)], domain...)
 		if len(target) > maxName {
 			return msg[:question], Answer{Rcode: RcodeServFail}
 		}
@@ -102,7 +105,7 @@ func (a *address) dashedName(service string) named {
 	addr := a.addr()
 	n := named{name: join(service, dashes(addr))}
 	for _, p := range a.names {
-		if p.dashed && p.name == service {
+		if p.dashed && p.target == service {
 			n.items = append(n.items, slices.Repeat([]item{{target: n.name, addr: addr, port: p.port}}, int(p.times))...)
 		}
 	}

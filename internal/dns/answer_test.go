@@ -170,6 +170,37 @@ func TestAReverseQueryAllocatesNothing(t *testing.T) {
 	}
 }
 
+func TestAHostnameLikeTheAddressHasOnePTRRecord(t *testing.T) {
+	s := service("default/db", "None", nil, called("10-244-1-5", ready("10.244.1.5", "a/tcp/80")),
+		called("zebra", ready("10.244.1.5", "b/tcp/81")), ready("10.244.1.5", "c/tcp/82"))
+	v := tableOf(t, with(model.Empty(), s)).View()
+	if m, _ := ask(t, v, reverseText("10.244.1.5"), mdns.TypePTR, 512, 0); len(m.Answer) != 2 {
+		t.Errorf("got %v, want the two names once", m.Answer)
+	}
+	listed := map[Record]bool{}
+	for _, r := range v.Records() {
+		if listed[r] {
+			t.Errorf("%s is listed twice", r)
+		}
+		listed[r] = true
+	}
+}
+
+func TestAnEndpointWhoseNameIsTooLongHasOnlyItsAddress(t *testing.T) {
+	long, domain := strings.Repeat("l", 63), strings.Repeat("d", 55)+".test."
+	table, err := NewTable(Zone{Domain: domain, Options: Options{Domains: []string{"\x04test\x00"}}})
+	must(t, err)
+	s := service(long+"/"+long, "None", nil, called(long, ready("10.244.1.5", "a/tcp/80")))
+	must(t, table.Publish(t.Context(), with(model.Empty(), s), nil))
+	for _, domain := range []string{domain, "test."} {
+		for qtype, want := range map[uint16]int{mdns.TypeA: 1, mdns.TypeSRV: 0} {
+			if m, _ := ask(t, table.View(), long+"."+long+".svc."+domain, qtype, 4096, 0); len(m.Answer) != want {
+				t.Errorf("%s in %s: %v", mdns.TypeToString[qtype], domain, m.Answer)
+			}
+		}
+	}
+}
+
 func reverseText(a string) string { return text(ReverseName(netip.MustParseAddr(a))) }
 
 func TestExternalNames(t *testing.T) {
@@ -326,7 +357,7 @@ func TestAHugeHeadlessServiceFillsAMessage(t *testing.T) {
 func TestAnAddressOfVeryManyServicesHasOneMessageOfNames(t *testing.T) {
 	var a address
 	for i := range 1 << 16 {
-		a.names = append(a.names, ptrName{name: fmt.Sprintf("\x05%05d\x00", i)})
+		a.names = append(a.names, ptrName{target: fmt.Sprintf("\x05%05d\x00", i)})
 	}
 	if msg, r := a.appendPTR(nil, &zone{}, "", maxMessage); !r.Truncated || r.Answers == 0 || len(msg) > maxMessage {
 		t.Errorf("%d names in %d bytes, truncated: %t", r.Answers, len(msg), r.Truncated)

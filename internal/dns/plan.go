@@ -28,7 +28,7 @@ type named struct {
 type item struct {
 	target string // wire name that SRV records point to
 	addr   netip.Addr
-	port   uint16 // 0: the Service has no ports, so no SRV record
+	port   uint16 // 0: no SRV record, as for a Service without ports
 	near   uint8  // 0 first, for topology; see distance
 }
 
@@ -39,7 +39,12 @@ func (a item) compare(b item) int {
 
 // pointer is one PTR record.
 type pointer struct {
-	addr    netip.Addr
+	addr netip.Addr
+	ptrName
+}
+
+// ptrName is a name that leads to an address.
+type ptrName struct {
 	target  string // wire
 	port    uint16 // of the endpoint; 0: none
 	times   uint16 // how often the Service lists the same endpoint; the weights of SRV records depend on it
@@ -79,12 +84,7 @@ func (z *zone) recordsOf(s *model.Service, n *model.Node) records {
 	if base == "" {
 		return records{}
 	}
-	pointers := len(s.ClusterIPs)
-	for _, slice := range s.Slices {
-		pointers += len(slice.Backends)
-	}
-	g := gathering{base: base, podNames: z.options.EndpointPodNames, names: make([]named, 0, 1+2*len(s.Ports)),
-		pointers: make([]pointer, 0, pointers)}
+	g := gathering{base: base, podNames: z.options.EndpointPodNames, names: make([]named, 0, 1+2*len(s.Ports))}
 	switch {
 	case s.Type == model.TypeExternalName:
 		g.external(s.ExternalName)
@@ -166,7 +166,7 @@ func (g *gathering) external(target string) {
 // Service without endpoints has none.
 func (g *gathering) clusterIP(s *model.Service, hidden bool) {
 	for _, a := range s.ClusterIPs {
-		g.pointers = append(g.pointers, pointer{addr: a, target: g.base, times: 1, cluster: true})
+		g.pointers = append(g.pointers, pointer{a, ptrName{target: g.base, times: 1, cluster: true}})
 		if hidden {
 			continue
 		}
@@ -180,6 +180,11 @@ func (g *gathering) clusterIP(s *model.Service, hidden bool) {
 // names of endpoints too, as with CoreDNS: the PTR record of a pod points to one. An endpoint on a node that has just
 // died keeps its own name, but the Service's name no longer leads to it.
 func (g *gathering) endpoints(s *model.Service, n *model.Node) {
+	backends := 0
+	for _, slice := range s.Slices {
+		backends += len(slice.Backends)
+	}
+	g.pointers = slices.Grow(g.pointers, backends)
 	unheard := s.Unheard(nil, s.AllBackends())
 	for b := range s.AllBackends() {
 		if !b.Ready {
@@ -190,8 +195,10 @@ func (g *gathering) endpoints(s *model.Service, n *model.Node) {
 		if !dashed {
 			g.add(name, i)
 		}
-		if name != "" {
-			g.pointers = append(g.pointers, pointer{addr: i.addr, target: name, port: i.port, times: 1, dashed: dashed})
+		if name == "" { // too long for DNS, so no record can point to it
+			i.port = 0
+		} else {
+			g.pointers = append(g.pointers, pointer{i.addr, ptrName{target: name, port: i.port, times: 1, dashed: dashed}})
 		}
 		if s.Headless && !unheard(b) {
 			i.near = distance(s, b, n)

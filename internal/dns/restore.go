@@ -164,7 +164,7 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 		}
 	}
 	for range d.number() {
-		p := pointer{target: d.name(base), addr: d.addr()}
+		p := pointer{ptrName: ptrName{target: d.name(base)}, addr: d.addr()}
 		rest := d.bytes(6)
 		p.port, p.times = binary.BigEndian.Uint16(rest), binary.BigEndian.Uint16(rest[2:])
 		p.cluster, p.dashed = rest[4] == 1, rest[5] == 1

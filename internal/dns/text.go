@@ -58,9 +58,11 @@ func (v View) Records() []Record {
 		body, answer := a.appendPTR(nil, z, z.domain, maxMessage-headerLen-len(reverse)-4)
 		names = append(names, recordsIn(reverse, rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}))
 		for i, n := range a.names {
-			if n.dashed && !a.repeats(i) {
-				e := render(a.dashedName(n.name), z.ttl)
-				names = append(names, recordsIn(e.name, e.sets...))
+			if !n.dashed || a.repeats(i) {
+				continue
+			}
+			if host := a.dashedName(n.target); !a.hasHostname([]byte(host.name)) {
+				names = append(names, recordsIn(host.name, render(host, z.ttl).sets...))
 			}
 		}
 	}
