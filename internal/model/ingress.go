@@ -85,7 +85,7 @@ func (i *Ingress) Protection() Protection { return *cmp.Or(i.protection, &Protec
 // SetProtection replaces the protection.
 func (i *Ingress) SetProtection(p Protection) {
 	i.protection = nil
-	if p.Wanted() || p.Hosts || p.From != nil {
+	if !reflect.ValueOf(p).IsZero() {
 		i.protection = new(p)
 	}
 }

@@ -67,7 +67,7 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 	}
 }
 
-func TestAStartNeverPublishesANameThatTheCorefileHides(t *testing.T) {
+func TestTheCorefileOfASnapshotIsInForceBeforeItsNames(t *testing.T) {
 	d, err := NewDNS(DNSConfig{Sockets: handover.New(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Upstreams: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")},
 		Zone:      dns.Zone{Domain: "cluster.local", Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}}})

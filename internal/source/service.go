@@ -24,7 +24,7 @@ const labelProxyName = "service.kubernetes.io/service-proxy-name"
 const defaultAffinity = 10800 * time.Second
 
 // ServiceObject is a Service object on its own: with every frontend that it asks for, even one that another Service
-// holds. Its Slices do not count, and are set only while it is also the Service of a snapshot.
+// holds. Its Slices do not count: if it has any, they are those of a snapshot that may be out of date.
 type ServiceObject struct{ model.Service }
 
 func (o *ServiceObject) name() model.ObjectName { return o.Name }

@@ -117,6 +117,7 @@ func isPublicEntryPoint(value string) bool {
 // controllers that have no effect.
 func demandsOf(out *model.Ingress, annotations map[string]string, known map[string]bool) (ignored []string) {
 	p := out.Protection()
+	p.Annotations = slices.Clone(p.Annotations)
 	for key, value := range annotations {
 		if known[key] {
 			continue

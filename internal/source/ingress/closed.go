@@ -59,7 +59,8 @@ func ClosedPaths(i *model.Ingress) *model.Ingress {
 func ClosedHosts(i *model.Ingress) *model.Ingress {
 	out := ClosedPaths(i)
 	out.SetPolicy(model.RoutePolicy{})
-	out.Regex, out.Passthrough, out.Rules, out.EditProtection().Hosts = false, false, nil, true
+	out.EditProtection().Hosts = true
+	out.Regex, out.Passthrough, out.Rules = false, false, nil
 	for _, r := range i.Rules {
 		if r.Paths = nil; !r.Alias {
 			r.Paths = []model.IngressPath{{Path: "/"}}

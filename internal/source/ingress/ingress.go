@@ -159,8 +159,9 @@ func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
 	if slices.Sort(useless); len(useless) > 0 {
 		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", Shortened(useless)))
 	}
-	if closed := out.Protection().Annotations; len(closed) > 0 {
-		out.EditProtection().Annotations = fewReasons(closed)
+	if out.Protection().Wanted() {
+		closed := out.EditProtection()
+		closed.Annotations = fewReasons(closed.Annotations)
 	}
 	out.Findings = w.All()
 }
