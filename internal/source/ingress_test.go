@@ -220,7 +220,7 @@ func TestKeysAreInNoText(t *testing.T) {
 	i := b.Current().Ingress(site)
 	cert := i.TLS[0].Certificate
 	for _, shown := range []string{text(b.Current()), fmt.Sprintf("%+v", i), fmt.Sprintf("%#v", *cert),
-		fmt.Sprintf("%v", cert.Key), fmt.Sprintf("%+v", *s)} {
+		fmt.Sprintf("%v", cert.Key), fmt.Sprintf("%+v", *s), fmt.Sprintf("%+v %+v", i.Policy(), i.Protection())} {
 		if strings.Contains(shown, key) || strings.Contains(shown, "PrivateKey{Pub") {
 			t.Errorf("the key is in: %s", shown)
 		}

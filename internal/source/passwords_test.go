@@ -75,7 +75,8 @@ func TestPasswords(t *testing.T) {
 				t.Errorf("%s: a wrong password is accepted", name)
 			}
 		}
-		if shown := fmt.Sprintf("%+v %#v", i.Policy().Access.Basic, *i); strings.Contains(shown, sha1) {
+		shown := fmt.Sprintf("%+v %#v %#v %#v", i.Policy().Access.Basic, *i, *i.Policy(), i.Protection())
+		if strings.Contains(shown, sha1) {
 			t.Errorf("%s: a hash is in %s", name, shown)
 		}
 	}
