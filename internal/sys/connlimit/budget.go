@@ -73,9 +73,12 @@ type level struct {
 	times int64
 }
 
-func (h Holder) levels() []level {
-	return []level{{Holder{Client: Client(h.Client)}, 1}, {Holder{Namespace: h.Namespace, Host: cmp.Or(h.Host, "*")}, 3},
-		{Holder{Namespace: cmp.Or(h.Namespace, "*")}, 7}}
+func (h Holder) levels() [3]level {
+	return [3]level{
+		{Holder{Client: Client(h.Client)}, 1},
+		{Holder{Namespace: h.Namespace, Host: cmp.Or(h.Host, "*")}, 3},
+		{Holder{Namespace: cmp.Or(h.Namespace, "*")}, 7},
+	}
 }
 
 // Claim is a part of a Budget. The zero value has nothing.
