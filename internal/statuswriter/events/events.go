@@ -8,7 +8,6 @@ package events
 import (
 	"cmp"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -57,9 +56,9 @@ type Recorder struct {
 	queued wake.Signal
 
 	mu       sync.Mutex
-	seen     map[string]map[model.ConfigObject]map[Problem]*entry // by observer
-	queue    []*entry                                             // the unrecorded ones, in the order of due
-	pausedAt time.Time                                            // zero: not paused
+	seen     map[string]map[model.ConfigObject][]*entry // by observer
+	queue    []*entry                                   // the unrecorded ones, in the order of due
+	pausedAt time.Time                                  // zero: not paused
 }
 
 // entry is one appearance of a problem.
@@ -73,7 +72,7 @@ type entry struct {
 
 // New makes a Recorder. It records nothing before Start.
 func New(cfg Config) *Recorder {
-	return &Recorder{cfg: cfg, queued: wake.New(), seen: map[string]map[model.ConfigObject]map[Problem]*entry{}}
+	return &Recorder{cfg: cfg, queued: wake.New(), seen: map[string]map[model.ConfigObject][]*entry{}}
 }
 
 // Set replaces what one observer knows about one object. A new problem is recorded once it has lasted for settle.
@@ -103,7 +102,11 @@ func (r *Recorder) Replace(observer string, settle time.Duration, all ByObject) 
 func (r *Recorder) Add(observer string, about model.ConfigObject, p Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.set(observer, about, 0, append(slices.Collect(maps.Keys(r.seen[observer][about])), p))
+	all := []Problem{p}
+	for _, e := range r.seen[observer][about] {
+		all = append(all, e.Problem)
+	}
+	r.set(observer, about, 0, all)
 }
 
 // Forget drops what all observers know about an object.
@@ -132,14 +135,23 @@ func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Du
 		return
 	}
 	if r.seen[observer] == nil {
-		r.seen[observer] = map[model.ConfigObject]map[Problem]*entry{}
+		r.seen[observer] = map[model.ConfigObject][]*entry{}
 	}
-	old, entries := r.seen[observer][about], map[Problem]*entry{}
+	old, seen := map[Problem]*entry{}, map[Problem]bool{}
+	for _, e := range r.seen[observer][about] {
+		old[e.Problem] = e
+	}
+	var entries []*entry
 	for _, p := range all {
-		if entries[p] = cmp.Or(entries[p], old[p]); entries[p] == nil {
-			entries[p] = &entry{Problem: p, observer: observer, about: about}
-			r.enqueue(entries[p], settle)
+		if seen[p] {
+			continue
 		}
+		e := old[p]
+		if e == nil {
+			e = &entry{Problem: p, observer: observer, about: about}
+			r.enqueue(e, settle)
+		}
+		entries, seen[p] = append(entries, e), true
 	}
 	r.seen[observer][about] = entries
 }
@@ -161,7 +173,7 @@ func (r *Recorder) next() (e *entry, wait time.Duration) {
 			return nil, wait
 		}
 		e, r.queue[0], r.queue = r.queue[0], nil, r.queue[1:] // the array would keep it
-		if r.seen[e.observer][e.about][e.Problem] == e {
+		if slices.Contains(r.seen[e.observer][e.about], e) {
 			return e, 0
 		}
 	}
