@@ -173,7 +173,8 @@ func (v View) alias(n *Name, front int) *entry {
 // pod reads a-b-c-d.NAMESPACE.pod: any address is answered in a namespace that exists, which is the deprecated but
 // required part of the specification in CoreDNS's default mode ("pods insecure").
 func (v View) pod(n *Name, front int) (netip.Addr, bool) {
-	if front != 3 || n.labels-front != v.tree.zone.labels || string(n.label(2)) != "pod" || v.tree.names.find(n.from(1)) == nil {
+	if front != 3 || n.labels-front != v.tree.zone.labels || string(n.label(2)) != "pod" ||
+		v.tree.names.find(n.from(1)) == nil {
 		return netip.Addr{}, false
 	}
 	a, ok := undash(n.label(0))

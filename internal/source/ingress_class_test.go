@@ -217,7 +217,8 @@ func TestAnIngressFollowsTheSecretOfAnAnnotationWithAnotherPrefix(t *testing.T) 
 		b.Passwords.Set(source.Passwords(&corev1.Secret{Data: map[string][]byte{"auth": []byte("ada:{PLAIN}secret")},
 			ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
 	})
-	if i := b.Current().Ingress(site); i.Protection().Wanted() || !i.Policy().Access.Basic.Passwords.Match("ada", "secret") {
+	if i := b.Current().Ingress(site); i.Protection().Wanted() ||
+		!i.Policy().Access.Basic.Passwords.Match("ada", "secret") {
 		t.Errorf("with the Secret: %v", i.Protection())
 	}
 }
