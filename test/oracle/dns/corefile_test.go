@@ -86,15 +86,29 @@ func everyName(addr string) func(*mdns.Msg) *mdns.Msg {
 	}
 }
 
+// freeAddr returns an address on loopback whose port is free for both TCP and UDP.
+func freeAddr(t *testing.T) string {
+	t.Helper()
+	for range 100 {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		c, err := net.ListenPacket("udp", l.Addr().String())
+		l.Close()
+		if err == nil {
+			c.Close()
+			return l.Addr().String()
+		}
+	}
+	t.Fatal("no port is free for both TCP and UDP")
+	return ""
+}
+
 // startCoreDNS runs the whole server on loopback with a Corefile whose zones have no port yet.
 func startCoreDNS(t *testing.T, text string) string {
 	t.Helper()
-	l, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	at := l.LocalAddr().String()
-	l.Close()
+	at := freeAddr(t)
 	lines := strings.Split(text, "\n")
 	for i, l := range lines {
 		if words := strings.Fields(l); !strings.HasPrefix(l, " ") && len(words) > 1 {
