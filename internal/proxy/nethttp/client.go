@@ -21,14 +21,23 @@ import (
 
 // Client is a message.Transport for one backend.
 type Client struct {
-	http   *http.Transport
-	pool   *connPool // for HTTP/2, which takes only its settings from http; otherwise nil
-	server string    // the beginning of a URL
+	http   *http.Transport // for HTTP/1.1; otherwise nil
+	pool   *connPool       // for HTTP/2; otherwise nil
+	server string          // the beginning of a URL
 }
 
 // NewClient returns a Client that keeps a connection for the time idle after a response. The backend has the time
 // silence to begin a response.
 func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle time.Duration) *Client {
+	c := &Client{server: "http://backend"}
+	if protocol.TLS() {
+		c.server = "https://backend"
+	}
+	if protocol.HTTP2() {
+		c.pool = newConnPool(dial, idle)
+		return c
+	}
+
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		top, socket, err := dial(ctx)
 		if err == nil {
@@ -37,20 +46,26 @@ func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle
 		}
 		return top, err
 	}
-	c := &Client{http: &http.Transport{DialContext: connect, DialTLSContext: connect, Protocols: new(http.Protocols),
-		DisableCompression: true, MaxIdleConnsPerHost: message.MaxIdleConns, IdleConnTimeout: idle,
-		MaxResponseHeaderBytes: message.MaxResponseHead, WriteBufferSize: 8 << 10, ReadBufferSize: 8 << 10,
-		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: message.BackendWindow}}}
-	if protocol.HTTP2() {
-		c.pool = newConnPool(c.http, dial)
-	} else {
-		c.http.Protocols.SetHTTP1(true)
-		c.http.ResponseHeaderTimeout = silence
-	}
-	if c.server = "http://backend"; protocol.TLS() {
-		c.server = "https://backend"
-	}
+	c.http = newTransport(idle)
+	c.http.Protocols.SetHTTP1(true)
+	c.http.DialContext = connect
+	c.http.DialTLSContext = connect
+	c.http.ResponseHeaderTimeout = silence
 	return c
+}
+
+// newTransport returns the settings for backends, still without a protocol and a dialer.
+func newTransport(idleTimeout time.Duration) *http.Transport {
+	return &http.Transport{
+		Protocols:              new(http.Protocols),
+		DisableCompression:     true,
+		MaxIdleConnsPerHost:    message.MaxIdleConns,
+		IdleConnTimeout:        idleTimeout,
+		MaxResponseHeaderBytes: message.MaxResponseHead,
+		WriteBufferSize:        8 << 10,
+		ReadBufferSize:         8 << 10,
+		HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: message.BackendWindow},
+	}
 }
 
 // CloseIdle is for message.Transport.

@@ -1,5 +1,3 @@
-//lint:file-ignore SA1019 http.ClientConn does not say which errors leave a request unprocessed
-
 package nethttp
 
 import (
@@ -7,11 +5,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"golang.org/x/net/http2"
+	"time"
 
 	"minato/internal/proxy/message"
 	"minato/internal/proxy/wire"
@@ -20,31 +18,42 @@ import (
 // connPool has the connections of HTTP/2 to one backend. The pool of net/http would put 100 requests on a new
 // connection before it knows the backend's limit, and would go on using one whose packets are dropped.
 type connPool struct {
-	transport *http2.Transport
-	dial      message.Dial
-	limit     atomic.Uint32 // of streams, as the backend has last announced it
-	detached  atomic.Bool   // a dial is running that may outlive its request
+	dial        message.Dial
+	idleTimeout time.Duration
+	limit       atomic.Uint32 // of streams, as the backend has last announced it
+	detached    atomic.Bool   // a dial is running that may outlive its request
 
 	mu    sync.Mutex // also guards the fields of each connection
 	conns []*pooledConn
 }
 
 type pooledConn struct {
-	*http2.ClientConn
+	*http.ClientConn
 	socket   *wire.Backend
 	requests uint32
-	unused   bool // its dial has outlived the request
 	answered bool // so it knows its limit
 	private  bool // until the next response, it takes no further request, and ends with its last one
-	dead     bool // it has left the pool, and ends with its last request
 }
 
-func newConnPool(settings *http.Transport, dial message.Dial) *connPool {
-	p := &connPool{dial: dial}
-	p.transport, _ = http2.ConfigureTransports(settings) // it fails only the second time
-	p.transport.ConnPool, p.transport.AllowHTTP = p, true
+func newConnPool(dial message.Dial, idleTimeout time.Duration) *connPool {
+	p := &connPool{dial: dial, idleTimeout: idleTimeout}
 	p.limit.Store(1)
 	return p
+}
+
+// newHTTP2Conn starts HTTP/2 on a connection, and closes the connection if that fails. It claims that the connection is
+// unencrypted, because net/http would speak HTTP/1.1 to a TLS backend without ALPN.
+func newHTTP2Conn(conn net.Conn, idleTimeout time.Duration) (*http.ClientConn, error) {
+	transport := newTransport(idleTimeout)
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return conn, nil }
+
+	client, err := transport.NewClientConn(context.Background(), "http", "backend:80")
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return client, nil
 }
 
 // lease is the use of a connection by one attempt. It is the attempt's http.RoundTripper, and then its response's body.
@@ -56,24 +65,30 @@ type lease struct {
 	released sync.Once
 }
 
-type leaseKey struct{}
-
-// RoundTrip returns message.ErrUnprocessed if the backend says so (RFC 9113, section 8.7), or has got nothing.
-// Only then does the transport ask for the body or for a connection again. It gets neither, because it would go on with
-// pauses of up to 32 seconds.
+// RoundTrip returns message.ErrUnprocessed if the request is safe to send again.
 func (l *lease) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.WithContext(context.WithValue(r.Context(), leaseKey{}, l))
-	r.GetBody = func() (io.ReadCloser, error) { return nil, message.ErrUnprocessed }
-	response, err := l.pool.transport.RoundTrip(r)
+	conn, err := l.pool.acquire(r.Context(), l.private)
 	if err != nil {
-		if l.conn != nil {
-			l.pool.release(l.conn, l.conn.socket.Stalled())
-		} else if r.Body != nil {
+		if r.Body != nil {
 			r.Body.Close()
 		}
 		return nil, err
 	}
-	l.pool.confirm(l.conn)
+
+	// Unlike a Transport, a ClientConn does not call this hook.
+	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{Conn: conn.socket})
+
+	response, err := conn.RoundTrip(r)
+	if err != nil {
+		l.pool.release(conn, conn.socket.Stalled())
+		if isUnprocessed(err) {
+			return nil, message.ErrUnprocessed
+		}
+		return nil, err
+	}
+
+	l.pool.confirm(conn)
+	l.conn = conn
 	l.ReadCloser, response.Body = response.Body, l
 	return response, nil
 }
@@ -81,18 +96,6 @@ func (l *lease) RoundTrip(r *http.Request) (*http.Response, error) {
 func (l *lease) Close() error {
 	defer l.released.Do(func() { l.pool.release(l.conn, false) })
 	return l.ReadCloser.Close()
-}
-
-// GetClientConn is for http2.ClientConnPool.
-func (p *connPool) GetClientConn(r *http.Request, _ string) (_ *http2.ClientConn, err error) {
-	l := r.Context().Value(leaseKey{}).(*lease)
-	if l.conn != nil {
-		return nil, message.ErrUnprocessed
-	}
-	if l.conn, err = p.acquire(r.Context(), l.private); err != nil {
-		return nil, err
-	}
-	return l.conn.ClientConn, nil
 }
 
 func (p *connPool) acquire(ctx context.Context, private bool) (*pooledConn, error) {
@@ -127,7 +130,7 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.Backend, error)
 		case result <- err:
 		case <-gone:
 			if err == nil {
-				_, _ = p.add(top, &pooledConn{socket: socket, unused: true}) // after an error, the next request dials
+				_, _ = p.add(top, &pooledConn{socket: socket}) // after an error, the next request dials
 			}
 		}
 	}()
@@ -141,16 +144,22 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.Backend, error)
 
 func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 	c.socket.ReadsOn = true // a GOAWAY may be waiting
-	if c.ClientConn, err = p.transport.NewClientConn(top); err != nil {
-		top.Close()
+	if c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout); err != nil {
 		return nil, message.DialError{Err: err}
 	}
 	if c.requests > 0 {
-		c.ReserveNewRequest() // a failure shows in RoundTrip
+		_ = c.Reserve() // a failure shows in RoundTrip
 	}
+
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.conns = append(p.conns, c)
+	p.mu.Unlock()
+
+	c.SetStateHook(func(*http.ClientConn) {
+		if c.Err() != nil {
+			go p.remove(c) // the hook may run under the pool's mutex
+		}
+	})
 	return c, nil
 }
 
@@ -162,12 +171,9 @@ func (p *connPool) share(private bool) *pooledConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
-		if c.unused && c.State().Closed { // the transport would take one request, to report the error to it
-			continue
-		}
-		if !c.private && (c.answered || c.requests < p.limit.Load()) && c.ReserveNewRequest() {
+		mayShare := !c.private && (c.answered || c.requests < p.limit.Load())
+		if mayShare && c.Reserve() == nil {
 			c.requests++
-			c.unused = false
 			return c
 		}
 	}
@@ -179,15 +185,25 @@ func (p *connPool) confirm(c *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !c.answered {
-		go func() { p.limit.Store(max(c.State().MaxConcurrentStreams, 1)) }() // State waits for a running write
+		p.learnLimit(c)
 	}
 	c.answered, c.private = true, false
+}
+
+// learnLimit records the backend's limit of streams. The mutex is held, so no request begins meanwhile. One that ends
+// can only make the result too low.
+func (p *connPool) learnLimit(c *pooledConn) {
+	limit := c.Available() + c.InFlight()
+	if limit > 0 { // otherwise the connection has ended
+		p.limit.Store(uint32(limit))
+	}
 }
 
 func (p *connPool) release(c *pooledConn, stalled bool) {
 	p.mu.Lock()
 	c.requests--
-	c.private = c.private || stalled || c.requests == 0 && (c.dead || p.isSpare(c))
+	unneeded := c.requests == 0 && (c.Available() == 0 || p.isSpare(c)) // none is available after a GOAWAY
+	c.private = c.private || stalled || unneeded
 	ends := c.private && c.requests == 0
 	p.mu.Unlock()
 	if ends {
@@ -209,14 +225,11 @@ func (p *connPool) isSpare(c *pooledConn) bool {
 	return room >= message.MaxIdleConns
 }
 
-// MarkDead is for http2.ClientConnPool.
-func (p *connPool) MarkDead(dead *http2.ClientConn) {
+// remove forgets a closed connection.
+func (p *connPool) remove(closed *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.IndexFunc(p.conns, func(c *pooledConn) bool { return c.ClientConn == dead }); i >= 0 {
-		p.conns[i].dead = true
-		p.conns = slices.Delete(p.conns, i, i+1)
-	}
+	p.conns = slices.DeleteFunc(p.conns, func(c *pooledConn) bool { return c == closed })
 }
 
 func (p *connPool) closeIdle() {

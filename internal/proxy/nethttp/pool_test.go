@@ -2,6 +2,7 @@ package nethttp
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -96,7 +97,7 @@ func outliveRequest(t *testing.T, closes bool, wantDials int32) {
 	awaitPool(t, c.pool, func() bool { return len(c.pool.conns) == 1 })
 	if conn := c.pool.conns[0]; closes {
 		conn.socket.Close()
-		awaitPool(t, c.pool, func() bool { return conn.State().Closed })
+		awaitPool(t, c.pool, func() bool { return conn.Err() != nil })
 	}
 	res, err := post(t.Context(), c)
 	res.Body.Close()
@@ -133,5 +134,53 @@ func TestAGoAwayCountsAlsoIfWritesFail(t *testing.T) {
 	res.Body.Close()
 	if err != nil || dials.Load() != 2 {
 		t.Errorf("%d dials, %v", dials.Load(), err)
+	}
+}
+
+func TestAConnectionThatTheBackendClosesLeavesThePool(t *testing.T) {
+	c := pooled(t, http.NotFound, func(b *wire.Backend) *wire.Backend { return b })
+	res, err := post(t.Context(), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	res.Body.Close()
+
+	c.pool.conns[0].socket.CloseWrite() // the backend closes its side too
+	awaitPool(t, c.pool, func() bool { return len(c.pool.conns) == 0 })
+}
+
+// A new release of Go fails here if it no longer has fixed values for these errors.
+func TestRequestsThatNoBackendHasSeenAreUnprocessed(t *testing.T) {
+	used, usedErr := dialGoingAway()
+	unused, unusedErr := dialGoingAway()
+	if err := errors.Join(usedErr, unusedErr); err != nil {
+		t.Fatal(err)
+	}
+	defer used.Close()
+	unused.Close()
+
+	for _, err := range []error{used.provoke(), used.provoke(), unused.provoke()} {
+		if !isUnprocessed(err) {
+			t.Errorf("a request is not sent again after: %v", err)
+		}
+	}
+}
+
+func TestARequestThatWasSentIsNotUnprocessedWhenItsConnectionIsClosed(t *testing.T) {
+	var arrivals atomic.Int32
+	var c *Client
+	c = pooled(t, func(_ http.ResponseWriter, r *http.Request) {
+		arrivals.Add(1)
+		c.pool.mu.Lock()
+		conn := c.pool.conns[0]
+		c.pool.mu.Unlock()
+
+		conn.Close()
+		<-r.Context().Done()
+	}, func(b *wire.Backend) *wire.Backend { return b })
+
+	_, err := post(t.Context(), c)
+	if err == nil || errors.Is(err, message.ErrUnprocessed) || arrivals.Load() != 1 {
+		t.Errorf("the request arrived %d times, and ended with: %v", arrivals.Load(), err)
 	}
 }

@@ -1,0 +1,82 @@
+package nethttp
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+
+	"golang.org/x/net/http2"
+)
+
+// isUnprocessed reports whether an error of http.ClientConn proves that the backend has not processed the request. That
+// is so if the backend says it (RFC 9113, section 8.7), or if the request was never sent.
+func isUnprocessed(err error) bool {
+	if reset, ok := errors.AsType[http2.StreamError](err); ok {
+		return reset.Code == http2.ErrCodeRefusedStream
+	}
+
+	for _, known := range unprocessedErrors() {
+		if errors.Is(err, known) {
+			return true
+		}
+	}
+	return false
+}
+
+// unprocessedErrors returns the errors that http.ClientConn has for unprocessed requests. net/http does not export
+// them, and their text may change with any release of Go. So each one is provoked once, on a connection in memory. If
+// net/http stops returning the same values, such requests fail, but none is sent twice.
+var unprocessedErrors = sync.OnceValue(func() []error {
+	used, err := dialGoingAway()
+	if err != nil {
+		return nil
+	}
+	excludedByGoAway := used.provoke()
+	used.Close()
+	closedAfterUse := used.provoke()
+
+	unused, err := dialGoingAway()
+	if err != nil {
+		return nil
+	}
+	unused.Close()
+	closedBeforeUse := unused.provoke()
+
+	return []error{excludedByGoAway, closedAfterUse, closedBeforeUse}
+})
+
+// goingAwayConn is a connection in memory, whose server answers a request with a GOAWAY that excludes it.
+type goingAwayConn struct {
+	*http.ClientConn
+	server net.Conn
+}
+
+func dialGoingAway() (goingAwayConn, error) {
+	client, server := net.Pipe()
+	go io.Copy(io.Discard, server) // ends when the client closes
+
+	conn, err := newHTTP2Conn(client, 0)
+	return goingAwayConn{ClientConn: conn, server: server}, err
+}
+
+// provoke sends a request, and returns its error.
+func (c goingAwayConn) provoke() error {
+	goAway := func() {
+		frames := http2.NewFramer(c.server, nil)
+		_ = frames.WriteSettings() // a pipe fails only if the client has closed it
+		_ = frames.WriteGoAway(0, http2.ErrCodeNo, nil)
+	}
+	// The hook runs under a lock that the client needs to acknowledge the settings.
+	ctx := httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{WroteHeaders: func() { go goAway() }})
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://backend/", nil)
+	if err != nil {
+		return err
+	}
+	_, err = c.RoundTrip(request)
+	return err
+}
