@@ -5,6 +5,7 @@ SHELL := /bin/bash
 export GOFLAGS := -buildvcs=false -gcflags=all=-dwarf=false
 export CGO_ENABLED := 0
 export PATH := $(CURDIR)/.cache/go/bin:$(PATH)
+export GOTOOLCHAIN := $(shell scripts/toolchain)
 unexport GOROOT
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo 0.1.0-dev)
 LDFLAGS := -s -w -X minato/internal/sys/version.Release=$(VERSION)
@@ -113,6 +114,7 @@ docs-serve: ## show that site at http://127.0.0.1:8000, and rebuild it when a pa
 
 RELEASE_URL ?= https://example.com/minato/$(VERSION)
 release: export EXACT_GO = 1
+release: export GOTOOLCHAIN := $(shell EXACT_GO=1 scripts/toolchain)
 release: image ## write programs, packages, images, chart, manifests, manual, SBOMs and checksums to bin/release (RELEASE_URL)
 	@scripts/setup image
 	scripts/release '$(VERSION)' '$(IMAGE)' '$(RELEASE_URL)' '$(CONTAINER)' $(if $(PUSH),-push)
@@ -199,7 +201,7 @@ test-apps: build ## as root: use git, rclone, skopeo, psql and other programs of
 	MINATO_BIN=$(CURDIR)/$(BIN) go test -vet=off -count=1 -v -timeout 30m -run '$(or $(RUN),.)' ./test/apps
 
 test-installs: build ## build MetalLB and other systems from source, install them on `minato up` and use them (20 minutes)
-	cd test/installs && GOTOOLCHAIN=auto GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
+	cd test/installs && GOFLAGS="$(GOFLAGS) -mod=mod" MINATO_BIN=$(CURDIR)/$(BIN) \
 		go test -count=1 -v -timeout 60m .
 
 test-upgrade: $(if $(RELEASE),,build) ## move a cluster from an earlier release to this one and back; FROM=COMMIT, else the last tag or commit; RELEASE=bin/release

@@ -1,9 +1,9 @@
 module minato
 
-go 1.26.0
+go 1.27.0
 
-// The Go release that builds minato, in all modules and for releases: see scripts/setup-go.
-toolchain go1.26.12
+// The Go release that builds minato, in all modules and for releases: see scripts/toolchain.
+toolchain go1.27.3
 
 // Sockets of Multipath TCP lack options that minato needs, such as SO_ORIGINAL_DST, and more of them on older kernels.
 godebug multipathtcp=0

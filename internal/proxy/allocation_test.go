@@ -41,7 +41,7 @@ func TestAPlainRequestAllocatesNothing(t *testing.T) {
 					t.Fatalf("%q, %v", got[:n], err)
 				}
 			})
-			if n != map[string]float64{"TLS": 2}[name] { // crypto/tls has one for each record that it reads, also here
+			if n != 0 {
 				t.Errorf("%s, %.4s: %g allocations", name, request, n)
 			}
 		}

@@ -154,3 +154,20 @@ func TestNamesOfWebSocketHeaders(t *testing.T) {
 		t.Errorf("the client gets\n%s", got)
 	}
 }
+
+// Unless it is told otherwise, net/http accepts only 500.
+func TestARequestMayHaveAlmostAThousandHeaders(t *testing.T) {
+	w := start(t, nil)
+	w.serve("x", streams(t, func(c net.Conn) {
+		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
+			io.WriteString(c, "HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+		}
+	}))
+
+	for count, want := range map[int]string{990: "HTTP/1.1 204", 1010: "HTTP/1.1 431"} {
+		request := "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n" + strings.Repeat("A: b\r\n", count) + "\r\n"
+		if got := w.raw(request); !strings.HasPrefix(got, want) {
+			t.Errorf("with %d headers: %.40q, want %s", count, got, want)
+		}
+	}
+}

@@ -52,7 +52,7 @@ func suites(top string) ([]suite, error) {
 		{"Kubernetes' conformance specs", each("conformance", "TARGET", "up", "agent")},
 		{"the Gateway API's conformance suite", reporting(each("conformance-gateway", "TARGET", "up", "agent"))},
 		{"upgrades from the releases, and back",
-			released(each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2", "cd7b7bf5", "9c6bd552"))},
+			released(each("test-upgrade", "FROM", "b443db9", "8b0c187", "367e34e2", "cd7b7bf5", "9c6bd552", "c9e19091"))},
 		{"the package, a clone and krew", released(targets("test-packages"))},
 		{"Debian systems, Docker and Podman in QEMU",
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},

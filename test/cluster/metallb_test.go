@@ -67,7 +67,6 @@ func TestMetalLB(t *testing.T) {
 func (c *Cluster) installMetalLB(t *testing.T) {
 	t.Helper()
 	const module = "go.universe.tf/metallb"
-	t.Setenv("GOTOOLCHAIN", "auto")
 	goCommand(t, "build", "-C", "../installs", "-ldflags", "-s -w", "-o", c.bin, module+"/controller", module+"/speaker")
 	found := goCommand(t, "list", "-C", "../installs", "-m", "-f", "{{.Dir}} {{.Version}}", module)
 	dir, version, _ := strings.Cut(found, " ")

@@ -4,6 +4,7 @@ package scripts
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,7 +27,7 @@ func run(t *testing.T, line string, imitated programs) string {
 	makefile, err := os.ReadFile("../../Makefile")
 	err = errors.Join(err, os.WriteFile(dir+"/Makefile", makefile, 0o644),
 		os.CopyFS(dir+"/scripts", os.DirFS("../../scripts")),
-		os.WriteFile(dir+"/go.mod", []byte("go 1.26.0\ntoolchain go1.26.8\n"), 0o644))
+		os.WriteFile(dir+"/go.mod", []byte("go 1.27.0\ntoolchain go1.27.3\n"), 0o644))
 	const forbidden = `echo "unexpected: $0 $*" >&2; exit 1`
 	for _, set := range []programs{{"go": forbidden, "sudo": forbidden, "apt-get": forbidden}, imitated} {
 		for name, script := range set {
@@ -45,9 +46,19 @@ func run(t *testing.T, line string, imitated programs) string {
 	return string(out)
 }
 
-// localGo imitates a Go that never switches to another version. download is its `go mod download`.
-func localGo(version, download string) string {
-	return `case $2 in GOVERSION) echo ` + version + `;; download) ` + download + `;; esac`
+// oldGo imitates a Go that ignores GOTOOLCHAIN, like Debian 12's. download is its `go mod download`.
+func oldGo(download string) string {
+	return `case $2 in GOVERSION) echo go1.19.8;; download) ` + download + `;; esac`
+}
+
+// switchingGo imitates a Go that follows GOTOOLCHAIN. Its commands print the release that runs them.
+func switchingGo(version string, online bool) string {
+	return fmt.Sprintf(`version='%s'
+		case ${GOTOOLCHAIN:-local} in
+		local | "$version") ;;
+		*) %t || { echo "go: download $GOTOOLCHAIN: GOPROXY=off" >&2; exit 1; }; version=$GOTOOLCHAIN;;
+		esac
+		echo "$version"`, version, online)
 }
 
 func TestTheFirstCommandsOnOtherMachines(t *testing.T) {
@@ -68,29 +79,34 @@ func TestTheFirstCommandsOnOtherMachines(t *testing.T) {
 			"^cannot start a cluster: root lacks .*" + refused},
 		{"macOS", "make up", programs{"uname": "echo Darwin"}, "^cannot start a cluster: .* not Linux" + refused},
 		{"CI without privileges asks for no password", "CI=true make test; sort -u asked",
-			programs{"id": "echo 1000", "sudo": `echo "sudo $1" >>"$TOP/asked"; exit 1`, "go": localGo("go1.26.8", "")},
+			programs{"id": "echo 1000", "sudo": `echo "sudo $1" >>"$TOP/asked"; exit 1`, "go": switchingGo("go1.27.3", true)},
 			"no test may be left out, but you are not root.*\nmake: .*Error 1\nsudo -n\nexit 0\n$"},
 		{"an apt-get that fails", "sed -i s/git=git/absent=absent/ scripts/setup; scripts/setup test",
-			programs{"id": "echo 0", "apt-get": "exit 100", "go": localGo("go1.26.8", "")},
+			programs{"id": "echo 0", "apt-get": "exit 100", "go": switchingGo("go1.27.3", true)},
 			"cannot install .*absent.*\nthe tests that need them are left out\nexit 0"},
 		{"an unknown stage", "make ci STEP=kernal", nil, `^unknown STEP "kernal"; choose from: .*kernel`},
-		{"a newer Go", "scripts/setup-go", programs{"go": localGo("go1.26.10 X:nodwarf5", "exit 1")}, "^exit 0"},
-		{"an earlier patch", "make -s agent", programs{"go": localGo("go1.26.0", toolchain)},
-			"^fetching go1.26.8 .*\nfetched\nexit 0"},
-		{"the first patch of a later version", "scripts/setup-go", programs{"go": localGo("go1.27.0", toolchain)},
-			"^fetching go1.26.8 .*\nexit 0"},
-		{"a later version without a proxy", "scripts/setup-go", programs{"go": localGo("go1.27.0", "exit 1")},
-			"\nbuilding with go1.27.0; .*\nexit 0"},
-		{"a release takes no other patch", "make release", programs{"go": localGo("go1.26.10", "exit 1")},
-			"cannot fetch go1.26.8.*\ninstall go1.26.8, .*\nmake: .*\nexit 2"},
-		{"an older Go that does not switch", "scripts/setup-go && .cache/go/bin/go",
-			programs{"go": localGo("go1.24.4", toolchain)}, "^fetching go1.26.8 .*\nfetched\nexit 0"},
+		{"a later patch", "make -s agent", programs{"go": switchingGo("go1.27.10 X:nodwarf5", true)},
+			"^go1.27.10 X:nodwarf5\nexit 0"},
+		{"a later patch that GOTOOLCHAIN names", "GOTOOLCHAIN=go1.27.10 make -s agent",
+			programs{"go": switchingGo("go1.26.8", true)}, "^go1.27.10\nexit 0"},
+		{"an earlier patch", "make -s agent", programs{"go": switchingGo("go1.27.0", true)}, "^go1.27.3\nexit 0"},
+		{"an earlier version that is told not to switch", "GOTOOLCHAIN=local make -s agent; ls -A | grep cache",
+			programs{"go": switchingGo("go1.24.4", true)}, "^go1.27.3\nexit 1"},
+		{"an earlier version without a proxy", "scripts/setup-go", programs{"go": switchingGo("go1.26.8", false)},
+			"^go: download go1.27.3: GOPROXY=off\ninstall go1.27.3, .*\nexit 1"},
+		{"the first patch of a later version", "make -s agent", programs{"go": switchingGo("go1.28.0", true)},
+			"^go1.27.3\nexit 0"},
+		{"a later version without a proxy", "make -s agent", programs{"go": switchingGo("go1.28.0", false)},
+			"building with go1.28.0, .*\ngo1.28.0\nexit 0"},
+		{"a release takes no other patch", "make release", programs{"go": switchingGo("go1.27.10", false)},
+			"^go: download go1.27.3.*\ninstall go1.27.3, .*\nmake: .*\nexit 2"},
+		{"a Go that cannot switch", "make -s agent", programs{"go": oldGo(toolchain)},
+			"^fetching go1.27.3 .*\nfetched\nexit 0"},
 		{"a second run leaves the fetched Go alone", "scripts/setup-go && scripts/setup-go",
-			programs{"go": localGo("go1.24.4", strings.Replace(toolchain, "fetched", "go1.26.8", 1))},
-			"^fetching go1.26.8 .*\nexit 0"},
-		{"an older Go without a proxy", "scripts/setup-go",
-			programs{"go": localGo("go1.19.8", `echo '"Error": "GOPROXY=off"'; exit 1`)},
-			"cannot fetch go1.26.8: GOPROXY=off\ninstall go1.26.8, .*\nexit 1"},
+			programs{"go": oldGo(strings.Replace(toolchain, "fetched", "go1.27.3", 1))}, "^fetching go1.27.3 .*\nexit 0"},
+		{"a Go that cannot switch, without a proxy", "scripts/setup-go",
+			programs{"go": oldGo(`echo '"Error": "GOPROXY=off"'; exit 1`)},
+			"cannot fetch go1.27.3: GOPROXY=off\ninstall go1.27.3, .*\nexit 1"},
 		{"a build that fails", "scripts/build .",
 			programs{"go": `[ $1 = list ] || { echo fmt; echo x.go:1: undefined; exit 1; }`}, "x.go:1: undefined\nexit 1"},
 	} {

@@ -93,7 +93,7 @@ func (r *Response) AcceptSwitch(req *Request) bool {
 // The limits of the engines.
 const (
 	MaxRequestHead  = 36 << 10 // bytes of the request line and the header
-	MaxFields       = 1000     // of a request, as in nginx; net/http has no such limit
+	MaxFields       = 1000     // of a request, as in nginx
 	MaxStreams      = 128      // of a connection, as in nginx
 	MaxResponseHead = 1 << 20
 	MaxIdleConns    = 320       // to one backend, as in ingress-nginx

@@ -60,11 +60,12 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 			defer s.mu.Unlock()
 			return context.WithValue(ctx, clientKey{}, s.clients[c])
 		},
-		ConnState:         s.trackState,
-		ReadHeaderTimeout: head,
-		IdleTimeout:       idle,
-		MaxHeaderBytes:    message.MaxRequestHead - 4<<10, // it allows 4 KB more
-		Protocols:         protocols,
+		ConnState:           s.trackState,
+		ReadHeaderTimeout:   head,
+		IdleTimeout:         idle,
+		MaxHeaderBytes:      message.MaxRequestHead - 4<<10, // it allows 4 KB more
+		MaxHeaderValueCount: message.MaxFields,
+		Protocols:           protocols,
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: message.MaxStreams, MaxReadFrameSize: 16 << 10, // as in nginx
 			MaxReceiveBufferPerStream: int(window.Stream), MaxReceiveBufferPerConnection: int(window.Connection()),
 			CountError: s.countHTTP2},

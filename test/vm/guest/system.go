@@ -33,7 +33,7 @@ const (
 	tools      = "containerd runc iproute2 procps nftables iptables util-linux"
 	userTools  = tools + " curl socat"
 	neighbours = " docker.io ufw firewalld network-manager systemd-resolved" // installed, but turned off
-	engines    = "docker.io docker-compose podman netavark aardvark-dns iptables nftables iproute2 curl socat"
+	engines    = "docker.io docker-compose podman skopeo netavark aardvark-dns iptables nftables iproute2 curl socat"
 	rootless   = engines + " docker-cli uidmap dbus-user-session passt rootlesskit slirp4netns procps"
 )
 
