@@ -231,6 +231,9 @@ type Canary struct {
 	Weight, Total int
 }
 
+// Idle reports whether the canary asks for no requests at all.
+func (c Canary) Idle() bool { return c.Weight == 0 && c.Header == "" && c.Cookie == "" }
+
 func (c Canary) String() string {
 	var all []string
 	if c.Header != "" {

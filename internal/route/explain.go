@@ -14,6 +14,7 @@ import (
 type Explanation struct {
 	Host      string      // the host in the rules that apply; empty if none apply, or if they have no host
 	Rule      *table.Rule // nil: not found
+	Effective *table.Rule // Rule with the weights that requests get now; see Plan.Effective
 	Pool      *Pool       // nil without a Rule, and if the rule is closed
 	TLS       *table.TLS  // of the request's host; nil: the default certificate
 	Redirect  bool        // answered by a redirect to HTTPS
@@ -69,7 +70,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	e.Rule = found.Rule
 	for _, r := range h.AllRules() {
 		if r != usedRule(e.Rule) {
-			e.Others = append(e.Others, fmt.Sprintf("%s: %s", r, whyNot(r, e.Rule, parsed.Match)))
+			e.Others = append(e.Others, fmt.Sprintf("%s: %s", p.Effective(r), whyNot(r, e.Rule, parsed.Match)))
 		}
 	}
 	if found.Security.RefusesAll(https) {
@@ -85,6 +86,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		}
 		return e
 	}
+	e.Effective = p.Effective(e.Rule)
 	policy := e.Rule.Policy
 	failure := "error 503"
 	if passed {
@@ -106,8 +108,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Location = q.location(policy.Answer)
 		return e
 	}
-	main := e.Rule.Main()
-	e.Pool = p.Pool(main.ReadyPool(func(n table.PoolName) bool { return p.Pool(n).Ready() }))
+	e.Pool = p.Pool(e.Effective.Main().Pool)
 	defer func() { e.addConditions(parsed) }()
 	if instead := p.Pool(e.Rule.ErrorPool.OrZero()); !e.Pool.Ready() && instead != nil && instead.Ready() &&
 		e.Rule.Policy.DefaultBackend.Service != "" {
@@ -116,17 +117,18 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	switch e.Redirect = !https && found.RedirectsToHTTPS(); {
 	case e.Redirect:
 		e.Location = "https://" + host + policy.Proxying.AfterRedirect(path)
-		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s", e.Rule.Controller.RedirectCode(), e.Location, e.Rule)
+		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s", e.Rule.Controller.RedirectCode(), e.Location,
+			e.Effective)
 	case e.Pool.Problem != nil:
-		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.Rule), []string{e.Pool.Problem.Text}
+		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.Effective), []string{e.Pool.Problem.Text}
 	case e.Pool.External != External{}:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Rule, e.Pool.External)
+		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Effective, e.Pool.External)
 	case len(e.Pool.Backends) == 0:
-		e.Outcome = fmt.Sprintf("%s by %s: no backend is ready", failure, e.Rule)
+		e.Outcome = fmt.Sprintf("%s by %s: no backend is ready", failure, e.Effective)
 	case len(e.Pool.Backends) == 1:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Rule, e.Pool.Backends[0].Addr)
+		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Effective, e.Pool.Backends[0].Addr)
 	default:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to one of %d backends", e.Rule, len(e.Pool.Backends))
+		e.Outcome = fmt.Sprintf("forwarded by %s, to one of %d backends", e.Effective, len(e.Pool.Backends))
 	}
 	return e
 }
@@ -142,8 +144,13 @@ func (e *Explanation) addConditions(path table.Path) {
 	} else if to.Escaped != path.Escaped {
 		e.Outcome += ", as " + to.Escaped
 	}
-	for _, b := range otherShares(e.Rule) {
+	for _, b := range otherShares(e.Effective) {
 		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", b.Weight, e.Rule.TotalWeight(), b)
+	}
+	for n, b := range e.Rule.Backends {
+		if b.Weight > 0 && e.Effective.Backends[n].Weight == 0 {
+			e.Outcome += fmt.Sprintf("; the canary %s gets no requests, because it has no ready endpoint", b)
+		}
 	}
 	if e.Pool.Name == e.Rule.ErrorPool.OrZero() && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)

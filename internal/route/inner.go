@@ -87,7 +87,7 @@ func (p *Plan) AtNode(a netip.Addr) bool { return p.nodes[a] }
 
 // refuseInner takes the name from a pool that leads to a port of minato.
 func (p *Pool) refuseInner() {
-	p.fail(model.BackendInvalid, "requests for %s get error 503, because %s is a port of minato itself; name another one",
-		p.Name, p.External)
+	p.fail(model.BackendInvalid, "requests for %s "+requestsFail+", because %s is a port of minato itself; name "+
+		"another one", p.Name, p.External)
 	p.External, p.Verdict = External{}, model.Reject
 }

@@ -20,6 +20,8 @@ type Pool struct {
 	LeftOut  []model.LeftOut
 	Verdict  model.Verdict  // of model.Select
 	Problem  *model.Finding // why there are no backends, if a change of pods cannot help
+
+	canaryProblem *model.Finding // Problem, worded for a canary
 }
 
 // Ready reports whether requests have somewhere to go.
@@ -36,9 +38,28 @@ func (p *Pool) PortOf(s *model.Service) *model.Frontend {
 	return nil
 }
 
-// fail sets the Problem. Without the Service or its port, ingress-nginx answers with error 503 too.
+// These phrases say what happens to the requests for a pool with a problem: usually, and if it is a canary's.
+const (
+	requestsFail     = "get error 503"
+	requestsFallBack = "go to the backend of the main Ingress"
+)
+
+// fail sets the Problem. Without the Service or its port, ingress-nginx gives the same answer. A format that says what
+// happens to requests must use requestsFail.
 func (p *Pool) fail(code model.Code, format string, v ...any) {
-	p.Problem = new(code.Findingf(format, v...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid))
+	problem := code.Findingf(format, v...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
+	p.Problem = new(problem)
+
+	problem.Text = model.FormatText(strings.Replace(format, requestsFail, requestsFallBack, 1), v...)
+	p.canaryProblem = &problem
+}
+
+// problemFor returns the Problem, worded for a canary or for any other user of the pool.
+func (p *Pool) problemFor(canary bool) *model.Finding {
+	if canary {
+		return p.canaryProblem
+	}
+	return p.Problem
 }
 
 // planPool chooses the backends that the node's dataplane would use for the Service's ClusterIP, with its internal
@@ -55,12 +76,11 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		p.leadTo(External{n.Host, n.Port}, protocol)
 		return p
 	case n.Service.Name == "":
-		p.fail(model.BackendInvalid, "requests get error 503, because only a Service can be a backend; name one")
+		p.fail(model.BackendInvalid, "requests "+requestsFail+", because only a Service can be a backend; name one")
 		return p
 	case svc == nil:
-		p.fail(model.BackendMissing, "there is no Service %s, so requests for it get error 503; create it, or name "+
-			"another one",
-			n.Service)
+		p.fail(model.BackendMissing, "there is no Service %s, so requests for it "+requestsFail+"; create it, or name "+
+			"another one", n.Service)
 		return p
 	case svc.Type == model.TypeExternalName:
 		p.planExternal(svc, protocol)
@@ -125,8 +145,8 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 	}
 	if p.Backends = others; len(others) == 0 {
 		p.Verdict = model.Reject
-		p.fail(model.BackendInvalid, "requests for Service %s get error 503, because its endpoints are the Ingress proxies "+
-			"themselves; name the Service that the requests are for", p.Name.Service)
+		p.fail(model.BackendInvalid, "requests for Service %s "+requestsFail+", because its endpoints are the Ingress "+
+			"proxies themselves; name the Service that the requests are for", p.Name.Service)
 	}
 	return p
 }

@@ -19,7 +19,7 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 	report := p.At(i.OwnAddress).ingresses.Report(i)
 	all := report.Findings
 	for _, name := range report.Pools {
-		if problem := p.Pool(name).Problem; problem != nil {
+		if problem := p.Pool(name).problemFor(i.Canary != nil); problem != nil {
 			all = append(all, *problem)
 		} else if _, err := netip.ParseAddr(p.Pool(name).External.Host); err == nil && i.Adopted && name.Host == "" {
 			all = append(all, model.ValueInvalid.Findingf("unlike minato, ingress-nginx 1.15 answers with error 503, "+
@@ -32,7 +32,7 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 
 // BackendProblem says why an Ingress cannot use a backend; nil if it can. The Ingress need not be served.
 func BackendProblem(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Finding {
-	return planPool(ingress.PoolName(i, b, model.Upstream{}), s.On(new(model.Node))).Problem
+	return planPool(ingress.PoolName(i, b, model.Upstream{}), s.On(new(model.Node))).problemFor(i.Canary != nil)
 }
 
 // BackendPort returns the port of the Service that a backend of an Ingress names; nil if there is none.

@@ -49,6 +49,7 @@ func (p *Plan) writeHosts(b *strings.Builder, indent string) {
 			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, s.Policy.Snippet, s.Source)
 		}
 		for _, r := range h.AllRules() {
+			r = p.Effective(r)
 			fmt.Fprintf(b, "%s  %s\n", indent, strings.Join(append([]string{r.String()}, Attributes(h, r)...), " "))
 		}
 	}

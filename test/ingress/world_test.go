@@ -77,7 +77,7 @@ func newWorldWith(t *testing.T, policy model.IngressPolicy, all ...runtime.Objec
 	objects.Update(func(b *source.Batch) { b.Policy.IngressPolicy = policy })
 	node := model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(nodeAddr)}}
 	server, err := proxy.New(proxy.Config{Netns: w.node, Addrs: node.Addrs, Default: certificate, Log: log,
-		OnChange: listening.Notify})
+		LogWriter: io.Discard, OnChange: listening.Notify})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,13 +112,13 @@ func (w *world) add(all ...runtime.Object) {
 }
 
 // serve creates a Service with port 8080, named http, and as many pods. They answer with the name of the Service, their
-// own address, and the request.
+// own address, and the request. The Service is written as for object.
 func (w *world) serve(service string, pods int) {
 	w.t.Helper()
 	name, port := "http", int32(8080)
 	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, ObjectMeta: object(service),
 		Ports: []discoveryv1.EndpointPort{{Name: &name, Port: &port}}}
-	slice.Labels = map[string]string{discoveryv1.LabelServiceName: service}
+	slice.Labels = map[string]string{discoveryv1.LabelServiceName: slice.Name}
 	for range pods {
 		w.pods++
 		address := fmt.Sprint("10.244.1.", w.pods)
@@ -137,7 +137,11 @@ func (w *world) serve(service string, pods int) {
 		ClusterIP: fmt.Sprint("10.96.0.", w.pods), Ports: []corev1.ServicePort{{Name: name, Port: port}}}})
 }
 
+// object reads NAME or NAMESPACE/NAME.
 func object(name string) metav1.ObjectMeta {
+	if namespace, rest, found := strings.Cut(name, "/"); found {
+		return metav1.ObjectMeta{Namespace: namespace, Name: rest}
+	}
 	return metav1.ObjectMeta{Namespace: "default", Name: name}
 }
 
@@ -182,8 +186,9 @@ func (w *world) exposed(name string) {
 	}
 }
 
-// send sends a request to the proxy, whatever host it is for, and follows redirects. The body is read.
-func (w *world) send(method, url string) (*http.Response, string) {
+// send sends a request to the proxy, whatever host it is for, and follows redirects. The body is read. Headers are
+// written "Name: value".
+func (w *world) send(method, url string, headers ...string) (*http.Response, string) {
 	w.t.Helper()
 	client := http.Client{Timeout: wait, Transport: &http.Transport{DisableKeepAlives: true, DisableCompression: true,
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // a test looks at the certificate
@@ -194,6 +199,10 @@ func (w *world) send(method, url string) (*http.Response, string) {
 	request, err := http.NewRequestWithContext(w.t.Context(), method, url, nil)
 	if err != nil {
 		w.t.Fatal(err)
+	}
+	for _, header := range headers {
+		name, value, _ := strings.Cut(header, ": ")
+		request.Header.Add(name, value)
 	}
 	response, err := client.Do(request)
 	if err != nil {

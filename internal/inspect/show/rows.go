@@ -256,11 +256,12 @@ func routes(p *route.Plan, only model.ServiceName) Routes {
 	if wanted(table.PoolName{}) {
 		out.ClassProblems = p.AllClassProblems()
 	}
+	problems := p.PoolProblems()
 	for _, pool := range p.Pools() {
 		if !wanted(pool.Name) || pool.Name.Host != "" { // the route names a server that is no Service
 			continue
 		}
-		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), pool.Problem.OrZero().Text, []netip.AddrPort{}}
+		row := Pool{pool.Name.Service.String(), pool.Name.ServicePort(), problems[pool.Name].Text, []netip.AddrPort{}}
 		for _, b := range pool.Backends {
 			row.Backends = append(row.Backends, b.Addr)
 		}
@@ -281,6 +282,7 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 			if !wanted(r.Pool()) && !slices.ContainsFunc(r.Pools(), uses) {
 				continue
 			}
+			r = p.Effective(r)
 			main := r.Main()
 			row := Route{Path: r.Path, Type: r.Type.String(), Ingress: main.Source.ObjectName.String(),
 				Policies: route.Attributes(h, r)}

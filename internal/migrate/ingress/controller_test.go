@@ -175,6 +175,8 @@ func TestAFailureOfTheAPIIsNoResult(t *testing.T) {
 
 func TestSettingsThatIngressNginxSharesByTheServiceDiffer(t *testing.T) {
 	cookie := func(name string) []string { return []string{"affinity", "cookie", "session-cookie-name", name} }
+	canary := onSite("shop", "c", "/b", "canary", "true")
+	canary.Spec.Rules[0].HTTP.Paths[0].Backend.Service.Name = "web-canary"
 	for name, c := range map[string]struct {
 		others []*networkingv1.Ingress
 		want   string
@@ -182,8 +184,10 @@ func TestSettingsThatIngressNginxSharesByTheServiceDiffer(t *testing.T) {
 		"no cookie":       {[]*networkingv1.Ingress{onSite("shop", "b", "/b")}, Works},
 		"the same cookie": {[]*networkingv1.Ingress{onSite("shop", "b", "/b", cookie("a")...)}, Works},
 		"another cookie":  {[]*networkingv1.Ingress{onSite("shop", "b", "/b", cookie("b")...)}, Differs},
-		"a canary of another path": {[]*networkingv1.Ingress{onSite("shop", "b", "/b"),
-			onSite("shop", "c", "/b", "canary", "true")}, Differs},
+
+		"a canary of another path": {[]*networkingv1.Ingress{onSite("shop", "b", "/b"), canary}, Differs},
+		"a canary that names the main Service": {[]*networkingv1.Ingress{onSite("shop", "b", "/b"),
+			onSite("shop", "c", "/b", "canary", "true")}, Works},
 	} {
 		client := cluster()
 		for _, i := range append(c.others, onSite("shop", "site", "/", cookie("a")...)) {

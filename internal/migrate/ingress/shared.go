@@ -1,55 +1,107 @@
 package ingress
 
 import (
-	"reflect"
 	"slices"
 
 	"minato/internal/model"
 )
 
+// backend is a port of a Service, which ingress-nginx calls an upstream.
+type backend struct {
+	namespace string
+	model.IngressBackend
+}
+
+// place is a path of a host, in the Ingresses of one namespace.
+type place struct{ namespace, host, path string }
+
+// split is the canary of a path. The zero value stands for none.
+type split struct {
+	ingress model.IngressName
+	canary  model.Canary
+	backend backend
+}
+
+// backendUse is a path of a main Ingress.
+type backendUse struct {
+	*model.Ingress
+	split split
+}
+
 // sharedBackends finds the Ingresses to which ingress-nginx applies the settings of others. It keeps canaries, session
 // cookies and hashes for each port of a Service, while minato keeps them for each path.
 func (s *successor) sharedBackends() map[model.IngressName]model.Finding {
-	type place struct{ namespace, host, path string }
-	type backend struct {
-		namespace string
-		model.IngressBackend
-	}
-	type use struct {
-		*model.Ingress
-		at place
-	}
-	canaries, uses := map[place]*model.Canary{}, map[backend][]use{}
-	for i := range s.snapshot.Ingresses() {
-		for _, r := range i.Rules {
-			for _, p := range r.Paths {
-				switch at, b := (place{i.Name.Namespace, r.Host, p.Path}), (backend{i.Name.Namespace, p.Backend}); {
-				case !i.Adopted:
-				case i.Canary != nil:
-					canaries[at] = i.Canary
-				default:
-					uses[b] = append(uses[b], use{i, at})
-				}
-			}
+	found := map[model.IngressName]model.Finding{}
+	report := func(name model.IngressName, f model.Finding) {
+		if f.Text > found[name].Text { // the same one in every run
+			found[name] = f
 		}
 	}
-	found := map[model.IngressName]model.Finding{}
+
+	splits := s.splits()
+	uses := s.backendUses(splits)
 	for b, all := range uses {
-		first := all[max(0, slices.IndexFunc(all, func(u use) bool { return u.Policy().Affinity != nil }))]
-		if !slices.ContainsFunc(all, func(u use) bool {
-			return !reflect.DeepEqual(canaries[u.at], canaries[first.at]) ||
-				!slices.Equal(u.Policy().HashBy, first.Policy().HashBy) ||
-				u.Policy().Affinity != nil && *u.Policy().Affinity != *first.Policy().Affinity
-		}) {
+		if haveSameSettings(all) {
 			continue
 		}
 		f := model.SettingIgnored.Findingf("the paths that route to %s have different canaries, session cookies or hashes; "+
 			"ingress-nginx uses one setting for all of them, but minato uses each path's own", b.IngressBackend)
 		for _, u := range all {
-			if f.Text > found[u.Name].Text { // the same one in every run
-				found[u.Name] = f
-			}
+			report(u.Name, f)
+		}
+	}
+
+	for _, c := range splits {
+		if len(uses[c.backend]) > 0 {
+			report(c.ingress, model.SettingIgnored.Findingf("%s is the backend of this canary and of a main Ingress; "+
+				"ingress-nginx uses it for only one of the two, but minato for both", c.backend.IngressBackend))
 		}
 	}
 	return found
+}
+
+// splits returns the canaries that the proxy would use.
+func (s *successor) splits() map[place]split {
+	splits := map[place]split{}
+	for i := range s.snapshot.Ingresses() {
+		for _, p := range s.plan.CanaryPaths(i) {
+			if i.Adopted && !p.Copied {
+				namespace := i.Name.Namespace
+				splits[place{namespace, p.Host, p.Path}] = split{i.Name, *i.Canary, backend{namespace, p.Backend}}
+			}
+		}
+	}
+	return splits
+}
+
+// backendUses returns the paths of all main Ingresses by their backends.
+func (s *successor) backendUses(splits map[place]split) map[backend][]backendUse {
+	uses := map[backend][]backendUse{}
+	for i := range s.snapshot.Ingresses() {
+		if !i.Adopted || i.Canary != nil {
+			continue
+		}
+		for _, r := range i.Rules {
+			for _, p := range r.Paths {
+				b := backend{i.Name.Namespace, p.Backend}
+				uses[b] = append(uses[b], backendUse{i, splits[place{i.Name.Namespace, r.Host, p.Path}]})
+			}
+		}
+	}
+	return uses
+}
+
+// haveSameSettings reports whether the paths of one backend agree about its canary, session cookie and hash. A path
+// without a session cookie agrees with any other.
+func haveSameSettings(all []backendUse) bool {
+	first := all[max(0, slices.IndexFunc(all, func(u backendUse) bool { return u.Policy().Affinity != nil }))]
+	for _, u := range all {
+		sameCanary := u.split.canary == first.split.canary && u.split.backend == first.split.backend
+		sameHash := slices.Equal(u.Policy().HashBy, first.Policy().HashBy)
+		sameCookie := u.Policy().Affinity == nil || *u.Policy().Affinity == *first.Policy().Affinity
+		if !sameCanary || !sameHash || !sameCookie {
+			return false
+		}
+	}
+	return true
 }

@@ -74,7 +74,8 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	if err := try(); err != nil {
 		return nil, err
 	}
-	s.plan, s.shared = route.New(s.snapshot), s.sharedBackends()
+	s.plan = route.New(s.snapshot)
+	s.shared = s.sharedBackends()
 	if c.Workload == "" && m.WorkloadsUnread {
 		s.unknown = append(s.unknown, "the flags and Services of its controller, because the pods were not read")
 	}

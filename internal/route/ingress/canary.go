@@ -2,47 +2,164 @@ package ingress
 
 import (
 	"regexp"
+	"slices"
 
 	"minato/internal/model"
 	"minato/internal/route/table"
 )
 
-// addCanary lets a canary share the requests of the main Ingress for the same paths. A canary of another namespace
-// would take what belongs to somebody else.
-func (h *host) addCanary(i *model.Ingress) {
+// CanaryPath is a path of a canary Ingress for which a main Ingress has a rule.
+type CanaryPath struct {
+	Host string
+	model.IngressPath
+	Main model.IngressName
+	// Copied says that the main Ingress has the same backend, so the path has no effect. Argo Rollouts and Flagger copy
+	// whole rules into a canary, and rename only the Service that they release.
+	Copied bool
+}
+
+// CanaryPaths returns the paths of a canary that split a rule or are copies, host by host in the order of its rules.
+// It leaves out the paths that have a finding. The result is empty for an Ingress that is no canary.
+func (c *Compiled) CanaryPaths(i *model.Ingress) []CanaryPath {
+	if !isCanary(i) {
+		return nil
+	}
+
+	var paths []CanaryPath
+	seen := map[string]bool{}
+	for _, r := range i.Rules {
+		key := hostKey(r.Host)
+		host, _ := c.reports.Get(key)
+		if host != nil && !seen[key] {
+			paths = append(paths, host.canaries[i.Name]...)
+		}
+		seen[key] = true
+	}
+	return paths
+}
+
+// hasOnlyCopies reports whether a canary has paths, and all of them name the backends of main Ingresses.
+func (c *Compiled) hasOnlyCopies(i *model.Ingress) bool {
+	copies := 0
+	for _, p := range c.CanaryPaths(i) {
+		if p.Copied {
+			copies++
+		}
+	}
+
+	paths := 0
+	for _, r := range i.Rules {
+		paths += len(r.Paths)
+	}
+	return paths > 0 && copies == paths
+}
+
+// writtenPath is a path with its backend, as an Ingress of a namespace has written it.
+type writtenPath struct {
+	namespace string
+	model.IngressPath
+}
+
+// addCanaries lets the canaries among all Ingresses of the host share the requests of the others.
+func (h *host) addCanaries(all []*model.Ingress) {
+	if !slices.ContainsFunc(all, isCanary) {
+		return
+	}
+
+	// A copy is recognized by what was written, because the original path may have lost its rule to an older Ingress.
+	originals := map[writtenPath]model.IngressName{}
+	for _, i := range all {
+		if isCanary(i) {
+			continue
+		}
+		for _, p := range h.pathsOf(i) {
+			originals[writtenPath{i.Name.Namespace, p}] = i.Name
+		}
+	}
+
+	for _, i := range all {
+		if isCanary(i) {
+			h.addCanary(i, originals)
+		}
+	}
+}
+
+// pathsOf returns the paths that an Ingress has for the host.
+func (h *host) pathsOf(i *model.Ingress) []model.IngressPath {
+	var paths []model.IngressPath
+	for _, r := range i.Rules {
+		if hostKey(r.Host) == h.key {
+			paths = append(paths, r.Paths...)
+		}
+	}
+	return paths
+}
+
+// addCanary adds all paths that a canary has for the host.
+func (h *host) addCanary(i *model.Ingress, originals map[writtenPath]model.IngressName) {
 	if i.Default != nil && len(i.Rules) == 0 && h.key == "" {
 		h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests, because it has only a default backend; "+
 			"give it and its main Ingress a rule for path /"))
 	}
-	for _, claimed := range i.Rules {
-		if hostKey(claimed.Host) != h.key {
-			continue
-		}
-		for _, p := range claimed.Paths {
-			wanted := bareRule(i)
-			p.Type = h.typeOf(i, p, h.regex)
-			wanted.Policy, wanted.AnswerProtects = i.Policy(), i.Policy().Answer != nil
-			if wanted.setPath(p, h.regex) != "" {
-				continue
-			}
-			main := h.same(wanted.Match)
-			if folder := h.same(table.Match{Type: model.PathRegex, Path: p.Path + "/"}); folder != nil &&
-				folder.Written == p.Path && p.Type != model.PathExact { // see fitExpression
-				main = folder
-			}
-			switch {
-			case main == nil || main.Source.Namespace != i.Name.Namespace:
-				h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+
-					"Ingress in its namespace has the same path", p.Path, h.title()))
-			case len(main.Backends) > 1:
-				h.note(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
-					p.Path, h.title(),
-					main.Backends[1].Source.ObjectName))
-			case main.Policy.Answer == nil:
-				h.split(main, i, PoolName(i, p.Backend, main.Policy.Upstream))
-			}
+
+	for _, p := range h.pathsOf(i) {
+		if main, copied := originals[writtenPath{i.Name.Namespace, p}]; copied {
+			h.recordCanary(i, CanaryPath{IngressPath: p, Main: main, Copied: true})
+		} else {
+			h.addCanaryPath(i, p)
 		}
 	}
+}
+
+// addCanaryPath lets a canary share the requests of the main Ingress for the same path. A canary of another namespace
+// would take what belongs to somebody else.
+func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
+	main, valid := h.mainRule(i, p)
+	if !valid {
+		return
+	}
+	if main == nil || main.Source.Namespace != i.Name.Namespace {
+		h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because no main "+
+			"Ingress in its namespace has the same path", p.Path, h.title()))
+		return
+	}
+
+	pool := PoolName(i, p.Backend, main.Policy.Upstream)
+	switch {
+	case pool == main.Pool(): // the main Ingress spells the path differently
+		h.recordCanary(i, CanaryPath{IngressPath: p, Main: main.Source.ObjectName, Copied: true})
+	case len(main.Backends) > 1:
+		h.note(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
+			p.Path, h.title(), main.Backends[1].Source.ObjectName))
+	case main.Policy.Answer == nil:
+		h.split(main, i, pool)
+		h.recordCanary(i, CanaryPath{IngressPath: p, Main: main.Source.ObjectName})
+	}
+}
+
+// mainRule returns the rule for the same requests as a path of a canary, or nil. valid is false if the path matches no
+// request.
+func (h *host) mainRule(i *model.Ingress, p model.IngressPath) (main *rule, valid bool) {
+	p.Type = h.typeOf(i, p, h.regex)
+	wanted := bareRule(i)
+	if problem := wanted.setPath(p, h.regex); problem != "" {
+		return nil, false
+	}
+
+	directory := h.same(table.Match{Type: model.PathRegex, Path: p.Path + "/"}) // see fitExpression
+	if directory != nil && directory.Written == p.Path && p.Type != model.PathExact {
+		return directory, true
+	}
+	return h.same(wanted.Match), true
+}
+
+// recordCanary keeps a path for Compiled.CanaryPaths.
+func (r *report) recordCanary(i *model.Ingress, p CanaryPath) {
+	if r.canaries == nil {
+		r.canaries = map[model.IngressName][]CanaryPath{}
+	}
+	p.Host = r.name
+	r.canaries[i.Name] = append(r.canaries[i.Name], p)
 }
 
 // split gives a canary its share of a rule, and adds rules for requests that say what they want. These have both

@@ -44,11 +44,7 @@ func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ing
 	} else {
 		h.addRules(claims)
 	}
-	for _, i := range all {
-		if isCanary(i) {
-			h.addCanary(i)
-		}
-	}
+	h.addCanaries(all)
 	for _, i := range all {
 		if slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key }) {
 			h.closeHost(i)

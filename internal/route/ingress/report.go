@@ -29,6 +29,10 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 			out.Pools = append(out.Pools, host.poolsOf(i.Name)...)
 		}
 	}
+	if c.hasOnlyCopies(i) {
+		out.Findings.Add(model.CanaryUnused.Sharedf("this canary has no effect, because all its paths have the same " +
+			"backends as in the main Ingress; name the Service of the new version"))
+	}
 	return out
 }
 
@@ -67,6 +71,7 @@ type report struct {
 	owner       model.IngressName   // the host belongs to its namespace; empty if it belongs to nobody
 	refused     []model.IngressName // Ingresses of other namespaces with rules for it
 	findings    map[model.IngressName]model.Findings
+	canaries    map[model.IngressName][]CanaryPath
 	uses        []ruleUse // sorted by Ingress when the host is compiled
 	twoReadings bool      // see reading.go
 }

@@ -8,6 +8,7 @@ import (
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/route/ingress"
 	"minato/internal/route/table"
 )
 
@@ -25,12 +26,16 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 		}
 		seen[b] = true
 	}
-	if i.Default != nil {
+	canaryPaths := c.Routes("").CanaryPaths(i)
+	if i.Default != nil && len(canaryPaths) == 0 { // Flagger copies the default backend into a canary, without effect
 		check(*i.Default, "spec.defaultBackend.service")
 	}
 	redirects := i.Policy().Answer != nil && len(i.Policy().Answer.Location) > 0 // the API demands backends all the same
 	for r, rule := range i.Rules {
 		for p, path := range rule.Paths {
+			if isCopy(canaryPaths, rule.Host, path) {
+				continue // the main Ingress has its findings
+			}
 			if !redirects {
 				check(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
 			}
@@ -58,6 +63,24 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 			}
 		}
 	}
+}
+
+// isCopy reports whether a path of a canary only repeats that of a main Ingress.
+func isCopy(canaryPaths []ingress.CanaryPath, host string, path model.IngressPath) bool {
+	return slices.ContainsFunc(canaryPaths, func(p ingress.CanaryPath) bool {
+		return p.Copied && p.Host == host && p.IngressPath == path
+	})
+}
+
+// mainOf returns the Ingress whose annotations say how the proxy talks to a backend of i. For a canary, that is its
+// main Ingress.
+func (c ingressCheck) mainOf(i *model.Ingress, b model.IngressBackend) *model.Ingress {
+	for _, p := range c.Routes("").CanaryPaths(i) {
+		if !p.Copied && p.Backend == b {
+			return c.Snapshot.Ingress(p.Main)
+		}
+	}
+	return i
 }
 
 // literalPath reports a path that looks like a pattern, unless some Ingress makes expressions of the paths of its host.
@@ -110,15 +133,17 @@ func (c ingressCheck) ingressBackend(i *model.Ingress, b model.IngressBackend, f
 			"its ports are "+explain.PortList(c.Snapshot.Service(name))).Cause = problem.Cause
 	case problem != nil && !c.Foreign:
 		c.found(problem.Code, Broken, "Ingress", i.Name, field+".name", problem.Text)
+	case c.broken[name] != "" && i.Canary != nil && i.Canary.Idle(): // Flagger stops its pods between releases
 	case c.broken[name] != "" && !c.Planned: // in manifests, one mistake should have one finding
 		c.found(model.BackendNotReady, Broken, "Ingress", i.Name, field+".name",
 			fmt.Sprintf("its backend is Service %s, and %s", name, c.broken[name]))
 	case i.Served:
 		c.closedBackend(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, field+".name", name,
 			route.BackendPort(c.Snapshot, i, b), true)
-		if _, likely := c.Ingresses().LikeNginx(i); likely && !i.Passthrough && len(i.Findings) == 0 {
+		main := c.mainOf(i, b)
+		if _, likely := c.Ingresses().LikeNginx(main); likely && !main.Passthrough && len(main.Findings) == 0 {
 			c.backendProtocol(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, field+".port",
-				c.Ingresses().Hop(i, i.Policy().Upstream), c.Snapshot.Service(name), route.BackendPort(c.Snapshot, i, b))
+				c.Ingresses().Hop(main, main.Policy().Upstream), c.Snapshot.Service(name), route.BackendPort(c.Snapshot, i, b))
 		}
 	}
 }

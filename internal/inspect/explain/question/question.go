@@ -123,7 +123,7 @@ func ownedBy(p model.Pod, kind, name string) bool {
 		kind == "ReplicaSet" && strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-")
 }
 
-// urlOf returns a URL for the first path of an Ingress.
+// urlOf returns a URL for the first path of an Ingress. For a canary, that is the first path whose requests it shares.
 func (w reader) urlOf(n model.IngressName) (string, error) {
 	i := w.Snapshot.Ingress(n)
 	if i == nil {
@@ -137,6 +137,13 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 	if len(i.Rules) > 0 {
 		if u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1); len(i.Rules[0].Paths) > 0 {
 			u.Path = PathExample(i, i.Rules[0].Paths[0].Path)
+		}
+	}
+	for _, p := range w.Routes("").CanaryPaths(i) {
+		if !p.Copied {
+			u.Host = strings.Replace(p.Host, "*", "any", 1)
+			u.Path = PathExample(w.Snapshot.Ingress(p.Main), p.Path)
+			break
 		}
 	}
 	if len(i.Addrs) > 0 {

@@ -44,9 +44,10 @@ func (t *trace) followRequest() {
 	var service *model.Service
 	var endpoints cause.Endpoints
 	if e.Rule != nil {
-		q.Route, service = e.Rule.String(), t.Snapshot.Service(e.Rule.Pool().Service)
-		q.Ingress, q.Service = e.Rule.Source.ObjectName, e.Rule.Pool().Service.String()
-		if e.Rule.Pool().Host != "" {
+		pool := e.Effective.Main().Pool
+		q.Route, service = e.Effective.String(), t.Snapshot.Service(pool.Service)
+		q.Ingress, q.Service = e.Rule.Source.ObjectName, pool.Service.String()
+		if pool.Host != "" {
 			q.Service = ""
 		}
 		if t.rivals(e.Rule); t.Foreign && !t.controller(e.Rule) {
