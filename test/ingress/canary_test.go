@@ -33,7 +33,8 @@ import (
 
 // storefront returns a main Ingress whose one rule sends / to Service web, and /api to Service api.
 func storefront(namespace string, annotations ...string) *networkingv1.Ingress {
-	i := newIngress(namespace+"/storefront", "nginx", namespace+".test Prefix / web", "unused Prefix /api api")
+	host := namespace + ".test"
+	i := newIngress(namespace+"/storefront", "nginx", host+" Prefix / web", host+" Prefix /api api")
 	first := i.Spec.Rules[0].HTTP
 	first.Paths = append(first.Paths, i.Spec.Rules[1].HTTP.Paths...)
 	i.Spec.Rules = i.Spec.Rules[:1]

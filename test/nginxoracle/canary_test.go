@@ -48,7 +48,7 @@ func canaryQueries(t *testing.T) map[string]string {
 // Ingress, and unlike its namesake in another namespace. So a query that selects too much gets a wrong result.
 func TestTheQueriesOfTheCanaryGuide(t *testing.T) {
 	t.Parallel()
-	var manifests string
+	manifests := ingress("idle/storefront", nil, "idle.test Prefix / web")
 	for _, namespace := range []string{"shop", "staging"} {
 		web, api := namespace+".test Prefix / web", namespace+".test Prefix /api api"
 		byHeader := map[string]string{"canary": "true", "canary-by-header": "X-Canary"}
@@ -68,6 +68,7 @@ func TestTheQueriesOfTheCanaryGuide(t *testing.T) {
 		"staging/api-canary": {status: 500},
 	}
 	sendTraffic := func() {
+		minato.send(t, request{url: "http://idle.test/"})
 		for _, url := range []string{"shop.test/", "shop.test/api", "staging.test/", "staging.test/api"} {
 			minato.send(t, request{url: "http://" + url, answers: behavior})
 			minato.send(t, request{url: "http://" + url, answers: behavior, header: []string{"X-Canary: always"}})
@@ -115,10 +116,11 @@ func TestTheQueriesOfTheCanaryGuide(t *testing.T) {
 		})
 	}
 
-	// An analysis must not pass without requests, and a query for the label namespace finds nothing.
+	// An analysis must not pass if only the main Service has requests, and the label namespace selects nothing.
 	for _, text := range []string{
 		render(argoSuccess, "shop", "web"),
 		render(flaggerSuccess, "idle", ""),
+		render(flaggerLatency, "idle", ""),
 		strings.ReplaceAll(render(flaggerSuccess, "shop", ""), "exported_namespace", "namespace"),
 	} {
 		if values := query(text); len(values) > 0 {
