@@ -1,0 +1,73 @@
+package redact
+
+import (
+	"regexp"
+	"strings"
+)
+
+const (
+	anyHost    = `(?:[\w.${}*-]+|\[[\w:.%]+\])`
+	dottedHost = `[\w-]+(?:\.[\w-]+)+`
+)
+
+var (
+	// schemePrefix matches all up to the host, as in "git::https://" and "gateway/web=https://".
+	schemePrefix = regexp.MustCompile(`^[^:@?]*(?:::[\w+]+)?://`)
+	// startsWithHost matches a URL without userinfo, after its scheme.
+	startsWithHost = regexp.MustCompile(`^` + anyHost + `(?::\d+)?(?:[/?#]|$)`)
+	// onlyLooksLikeHost matches userinfo that startsWithHost mistakes for a host, as in user:12/ab@example.com.
+	onlyLooksLikeHost = regexp.MustCompile(`^[\w-]+(?:(?::\d+)?/[^?#]*|:\d+[?#][^=]*)@` + dottedHost)
+	// hostsAfterUserinfo match the host behind an @, the most certain form first.
+	hostsAfterUserinfo = []*regexp.Regexp{
+		regexp.MustCompile(`@` + dottedHost + `(?:[:/?#]|$)`),
+		regexp.MustCompile(`@` + anyHost + `(?:[:/?#]|$)`),
+	}
+	// nestedUserinfo matches the userinfo of a further URL in the path.
+	nestedUserinfo = regexp.MustCompile(`://[^/]*@`)
+)
+
+// URL hides the user and the password of an address, and its query from the first credential on. The host and the path
+// stay. It also takes git's user@host:path, and URLs that net/url rejects because their passwords are not escaped.
+func URL(address string) string {
+	scheme := schemePrefix.FindString(address)
+	return scheme + hideQuery(hideUserinfo(address[len(scheme):]))
+}
+
+// hideUserinfo takes a URL without its scheme. It hides the user too, because tokens are often given as the user.
+func hideUserinfo(address string) string {
+	end := userinfoEnd(address)
+	if end > 0 && address[:end] != "git" {
+		address = Mask + address[end:]
+	}
+	return nestedUserinfo.ReplaceAllString(address, "://"+Mask+"@")
+}
+
+// userinfoEnd returns the index of the @ before the host, or -1. A password may contain any character, and so may the
+// query. In doubt, more is taken for the password.
+func userinfoEnd(address string) int {
+	isPath := strings.HasPrefix(address, "/") && !strings.HasPrefix(address, "//")
+	if isPath || startsWithHost.MatchString(address) && !onlyLooksLikeHost.MatchString(address) {
+		return -1
+	}
+
+	for _, host := range hostsAfterUserinfo {
+		if found := host.FindStringIndex(address); found != nil {
+			query := found[0] + queryStart(address[found[0]:])
+			return strings.LastIndexByte(address[:query], '@')
+		}
+	}
+	return strings.LastIndexByte(address, '@')
+}
+
+// queryStart returns the index of the query or the fragment, or else the length of the address.
+func queryStart(address string) int {
+	if i := strings.IndexAny(address, "?#"); i >= 0 {
+		return i
+	}
+	return len(address)
+}
+
+func hideQuery(address string) string {
+	start := queryStart(address)
+	return address[:start] + hideParameters(address[start:])
+}
