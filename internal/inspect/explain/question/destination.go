@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,7 +15,27 @@ import (
 	"minato/internal/route/table"
 )
 
+// portWithProtocol matches a destination that ends as minato and kubectl print ports, such as svc/dlna:1900/udp.
+var portWithProtocol = regexp.MustCompile(`^(.*:[\w-]+)/((?i:tcp|udp|sctp))$`)
+
+// cutProtocol splits DEST:PORT/PROTOCOL. In a URL, that would be a path.
+func cutProtocol(to string) (rest, protocol string) {
+	m := portWithProtocol.FindStringSubmatch(to)
+	if m == nil || strings.Contains(to, "://") {
+		return to, ""
+	}
+	return m[1], m[2]
+}
+
 func (w reader) destination(q explain.Query) (explain.Destination, error) {
+	if to, protocol := cutProtocol(q.To); protocol != "" {
+		if q.Protocol != "" && !strings.EqualFold(q.Protocol, protocol) {
+			return explain.Destination{}, explain.Questionf("%q and --protocol %s contradict each other; give only one",
+				q.To, q.Protocol)
+		}
+		q.To, q.Protocol = to, protocol
+	}
+
 	d := explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Guessed: q.Protocol == ""}
 	if kind, rest := kindOf(q.To); slices.Contains(gatewayKinds, kind) {
 		return w.namedGateway(q, kind, rest)

@@ -175,6 +175,7 @@ func literalStart(expression string) string {
 // the whole cluster can try them.
 func Namespaces(q explain.Query) (all []string) {
 	for _, text := range []string{q.From, q.To} {
+		text, _ = cutProtocol(text)
 		text, _, _ = strings.Cut(text, "=")
 		if _, rest := kindOf(text); strings.Contains(rest, "/") {
 			all = append(all, explain.ObjectName(rest).Namespace)
