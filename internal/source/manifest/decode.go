@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 
+	"golang.org/x/text/width"
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -136,11 +138,20 @@ func (s *Set) identify(o *object) {
 	if i < 0 && !known {
 		i = slices.IndexFunc(builtIns, func(b builtIn) bool { return similar(b.kind(), o.kind) })
 	}
+	meant := ""
+	if i < 0 && !known {
+		meant = similarKind(o.apiVersion, o.kind)
+	}
 	s.noteSecret(o)
 	switch group := o.group(); {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
 		s.reject(o, "kind", document.Unrendered)
 	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // SOPS may encrypt even the kind
+	case meant != "":
+		if o.name == "" { // such as a List, which has no namespace either
+			o.namespace = ""
+		}
+		s.rejectKind(o, meant)
 	case group == "rbac.authorization.k8s.io":
 		s.rights.add(o)
 	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"): // both have these fields
@@ -157,6 +168,34 @@ func (s *Set) identify(o *object) {
 	case !known: // it may be a kind of a newer Kubernetes
 		s.UnknownKinds = append(s.UnknownKinds, strings.TrimSuffix(o.kind+"."+group, "."))
 	}
+}
+
+// similarKind returns the kind of an API version that an unknown kind is probably a typo for, or "".
+func similarKind(apiVersion, kind string) string {
+	version, err := schema.ParseGroupVersion(apiVersion)
+	if err != nil {
+		return ""
+	}
+
+	kinds := slices.Sorted(maps.Keys(scheme.Scheme.KnownTypes(version)))
+	switch apiVersion { // client-go lacks these two groups
+	case "apiextensions.k8s.io/v1":
+		kinds = append(kinds, "CustomResourceDefinition")
+	case "apiregistration.k8s.io/v1":
+		kinds = append(kinds, "APIService")
+	}
+
+	kind = width.Narrow.String(kind) // input methods for Japanese and Chinese type full-width letters
+	for _, known := range kinds {
+		if similar(known, kind) {
+			return known
+		}
+	}
+	return ""
+}
+
+func (s *Set) rejectKind(o *object, meant string) {
+	s.reject(o, "kind", fmt.Sprintf("the API has no kind %q; write %s", o.kind, meant))
 }
 
 func (o *object) group() string {
@@ -192,7 +231,7 @@ func (s *Set) add(o *object) {
 func (s *Set) decode(o *object, b builtIn) {
 	switch kind := b.kind(); {
 	case o.kind != kind:
-		s.reject(o, "kind", fmt.Sprintf("the API has no kind %q; write %s", o.kind, kind))
+		s.rejectKind(o, kind)
 		return
 	case o.apiVersion != b.apiVersion && b.betaEnded != "" && strings.Contains(o.apiVersion, "beta"):
 		s.reject(o, "apiVersion", fmt.Sprintf("Kubernetes %s and later do not serve %s; use %s", b.betaEnded,

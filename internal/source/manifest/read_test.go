@@ -166,6 +166,11 @@ func TestABrokenDocumentIsReportedAndStopsNoOther(t *testing.T) {
 			"line 8 has a no-break space",
 		"apiVersion: v1\nkind: Serivce\nmetadata: {name: x}": `stdin:9: Serivce default/x: the API has no kind "Serivce"`,
 		"apiVersion: v1\nkind: service\nmetadata: {name: x}": `stdin:9: service default/x: the API has no kind "service"`,
+		"apiVersion: v1\nkind: LIST\nitems: [{}]":            `stdin:9: LIST: the API has no kind "LIST"; write List`,
+		"apiVersion: v1\nkind: Ｌｉｓｔ\nitems: [{}]":            `stdin:9: Ｌｉｓｔ: the API has no kind "Ｌｉｓｔ"; write List`,
+		"apiVersion: v1\nkind: Secrets\nmetadata: {name: x}": `stdin:9: Secrets default/x: the API has no kind "Secrets"`,
+		"apiVersion: rbac.authorization.k8s.io/v1\nkind: Rolebinding\nmetadata: {name: x}": "stdin:9: Rolebinding " +
+			`default/x: the API has no kind "Rolebinding"; write RoleBinding`,
 		head + "spec:\n  ports:\n  - {name: a, port: 1}\n  - {name: b, port: '2'}": "stdin:14: Service default/x: " +
 			"the API rejects it: spec.ports[1].port must be a whole number, but is a string",
 		head + "spec:\n  selector:\n    app: x\n    version: 1": "stdin:14: Service default/x: the API rejects it: " +
