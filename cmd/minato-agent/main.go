@@ -28,6 +28,7 @@ import (
 	"minato/internal/sys/netns"
 	"minato/internal/sys/version"
 	"minato/internal/text/flagfile"
+	"minato/internal/text/redact"
 )
 
 func main() {
@@ -40,7 +41,8 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	cfg := agent.Config{Log: slog.New(slog.NewTextHandler(os.Stderr, nil))}
+	logOptions := &slog.HandlerOptions{ReplaceAttr: redact.LogAttr}
+	cfg := agent.Config{Log: slog.New(slog.NewTextHandler(os.Stderr, logOptions))}
 	fs := flags(&cfg)
 	file, cleanup, started := modeFlags(fs)
 	probing := probeFlags(fs)

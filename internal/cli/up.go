@@ -25,6 +25,7 @@ import (
 	"minato/internal/run/machine"
 	"minato/internal/run/teardown"
 	"minato/internal/text/flagfile"
+	"minato/internal/text/redact"
 )
 
 // upFlags holds the values of the flags of `minato up`.
@@ -93,7 +94,8 @@ func upCommand(o *options) *cobra.Command {
 		if err := machine.BypassProxy(cfg); err != nil {
 			return err
 		}
-		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), &slog.HandlerOptions{Level: f.logLevel}))
+		logOptions := &slog.HandlerOptions{Level: f.logLevel, ReplaceAttr: redact.LogAttr}
+		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), logOptions))
 		opt := run.Options{Log: log, Owner: owner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
 		err = foreground(c.Context(), inst, cfg, opt, old, c.ErrOrStderr())
 		if errors.Is(err, machine.ErrMoved) {

@@ -9,6 +9,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route/table"
+	"minato/internal/text/redact"
 )
 
 // GatewayRule is one match of a route at a listener, for people.
@@ -121,7 +122,7 @@ func (r GatewayRule) Requests() string {
 	}
 	text := r.Type.String() + " " + cmp.Or(r.Path, "/")
 	for _, c := range r.When {
-		text += " with " + c.String()
+		text += " with " + c.Redacted()
 	}
 	return text
 }
@@ -203,7 +204,7 @@ func Filters(r *model.RouteRule) []string {
 			all = append(all, fmt.Sprintf("for %s: %s", BackendName(b), text))
 		}
 	}
-	return all
+	return redact.Texts(all)
 }
 
 func policyFilters(p *model.RoutePolicy) (all []string) {

@@ -9,6 +9,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/route/table"
+	"minato/internal/text/redact"
 )
 
 // WriteText prints the plan for people and golden files: every host with its certificate and its rules in the order
@@ -46,7 +47,7 @@ func (p *Plan) writeHosts(b *strings.Builder, indent string) {
 	for _, h := range p.Hosts() {
 		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(h.Name, "(any)"), tlsText(h))
 		if s := h.Server; s != nil && len(h.AllRules()) == 0 {
-			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, s.Policy.Snippet, s.Source)
+			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, redact.Text(s.Policy.Snippet.String()), s.Source)
 		}
 		for _, r := range h.AllRules() {
 			r = p.Effective(r)
@@ -93,7 +94,7 @@ func Attributes(host *table.Host, r *table.Rule) []string {
 	for _, b := range otherShares(r) {
 		all = append(all, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, r.TotalWeight(), b, b.Source))
 	}
-	return all
+	return redact.Texts(all)
 }
 
 // otherShares returns the backends that get some requests of a rule, beside the one that Rule.String names.

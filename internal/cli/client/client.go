@@ -16,6 +16,7 @@ import (
 	"minato/internal/run/instance"
 	"minato/internal/text/flagfile"
 	"minato/internal/text/layout"
+	"minato/internal/text/redact"
 )
 
 // Main runs a command line of kubectl-minato and returns the exit code. program is the name by which it was called.
@@ -47,11 +48,11 @@ func Run(root *cobra.Command, program string, args []string) int {
 	var exit *ExitError
 	if errors.As(err, &exit) {
 		if exit.Err != nil {
-			fmt.Fprintln(os.Stderr, "minato:", layout.Escape(exit.Err.Error()))
+			fmt.Fprintln(os.Stderr, "minato:", layout.Escape(redact.Text(exit.Err.Error())))
 		}
 		return exit.Code
 	}
-	fmt.Fprintln(os.Stderr, "minato:", layout.Escape(err.Error()))
+	fmt.Fprintln(os.Stderr, "minato:", layout.Escape(redact.Text(err.Error())))
 	return ExitFailed
 }
 

@@ -527,3 +527,10 @@ func TestDifferentTTLsOfDomainsAreReported(t *testing.T) {
 		}
 	}
 }
+
+func TestAWarningHasNoCredentials(t *testing.T) {
+	c := parse(t, ". {\nforward . 192.0.2.1 https://ci:hush@dns.example/query\n}", nil)
+	if len(c.Warnings) == 0 || !strings.Contains(c.Warnings[0].Text, "https://***@dns.example/query") {
+		t.Errorf("got %v, want a warning with the host and without the password", c.Warnings)
+	}
+}

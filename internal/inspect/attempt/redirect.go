@@ -14,6 +14,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // redirects follows redirects within the cluster. ended says that it has seen their end, with all certificates on the
@@ -36,7 +37,8 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Seen) (
 		cookies, short := exchange(jar, from, seen.Cookies, to), explain.Short(to.String())
 		visit := to.String() + " " + strings.Join(cookies, ";") // with other cookies, a URL may give another answer
 		chain = append(chain, to.String())
-		if r.Redirects = chain[1:]; visited[visit] || explain.TooLong(chain) {
+		r.Redirects = redact.Texts(chain[1:])
+		if visited[visit] || explain.TooLong(chain) {
 			r.Advice, r.Probe.Calculated = nil, explain.Delivered
 			r.Fail(explain.FaultRedirect, explain.LoopReason(chain), loopCause(last, seen, to, chain))
 			return true, nil

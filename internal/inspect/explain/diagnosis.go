@@ -2,8 +2,10 @@ package explain
 
 import (
 	"cmp"
+	"slices"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // Diagnosis returns the root cause of the failure or the doubt, with its fix.
@@ -65,7 +67,7 @@ func (r *Result) CloseGap() {
 }
 
 // Settle completes the diagnosis and Certain. A failure that has blamed nothing else has its cause in the reason, and
-// its cure in the first advice that was given with it.
+// its cure in the first advice that was given with it. Every answer ends here, so Settle also hides credentials.
 func (r *Result) Settle() {
 	r.SuspectOnly(r.Gap)
 	r.Doubt = cmp.Or(r.Gap.Text, r.Doubt)
@@ -78,6 +80,31 @@ func (r *Result) Settle() {
 		r.Cause, r.Cure = cmp.Or(r.Cause, r.Doubt), cmp.Or(r.Cure, cmp.Or(r.Advice...))
 	default:
 		r.SetDiagnosis(model.Finding{})
+	}
+	r.hideCredentials()
+}
+
+// hideCredentials covers the texts that may quote a URL. Asked keeps the real URL, which a probe sends.
+func (r *Result) hideCredentials() {
+	r.To = redact.URL(r.To)
+	r.Notes, r.Advice = redact.Texts(r.Notes), redact.Texts(r.Advice)
+
+	texts := []*string{&r.Reason, &r.Doubt, &r.Cause, &r.Cure, &r.Gap.Text, &r.Gap.Fix}
+	r.NotChecked = slices.Clone(r.NotChecked)
+	for i := range r.NotChecked {
+		texts = append(texts, &r.NotChecked[i].Text, &r.NotChecked[i].Fix)
+	}
+	if r.HTTP != nil {
+		r.HTTP.Others = redact.Texts(r.HTTP.Others)
+		texts = append(texts, &r.HTTP.Route)
+	}
+	if r.Gateway != nil {
+		r.Gateway.Location = redact.URL(r.Gateway.Location)
+		r.Gateway.Reported = redact.Texts(r.Gateway.Reported)
+	}
+
+	for _, text := range texts {
+		*text = redact.Text(*text)
 	}
 }
 

@@ -24,6 +24,8 @@ package explain
 import (
 	"errors"
 	"fmt"
+
+	"minato/internal/text/redact"
 )
 
 // Query is the question of `minato explain`.
@@ -40,7 +42,7 @@ var ErrQuestion = errors.New("question not understood")
 
 // Questionf returns an ErrQuestion with a text of its own.
 func Questionf(format string, v ...any) error {
-	return fmt.Errorf("%s%w", fmt.Sprintf(format, v...), unspoken{ErrQuestion})
+	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), unspoken{ErrQuestion})
 }
 
 // unspoken wraps an error without adding its text.

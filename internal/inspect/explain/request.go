@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // Fault is the kind of a failure above TCP.
@@ -142,9 +143,10 @@ const maxRedirects = 20
 // TooLong reports whether browsers give up on a chain of URLs, which begins with the one that was asked for.
 func TooLong(chain []string) bool { return len(chain)-1 > maxRedirects }
 
-// Short cuts a URL for a sentence. The query goes first, since it often holds another URL.
+// Short cuts a URL for a sentence, and hides its credentials. The query goes first, since it often holds another URL.
 func Short(u string) string {
 	const most = 64
+	u = redact.URL(u)
 	if len(u) <= most {
 		return u
 	}

@@ -290,7 +290,7 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 				row.Service, row.Port = main.Pool.Service.String(), main.Pool.ServicePort()
 			}
 			for _, c := range r.When {
-				row.Policies = append(row.Policies, "with "+c.String())
+				row.Policies = append(row.Policies, "with "+c.Redacted())
 			}
 			if r.Path == "" {
 				row.Path = "/"

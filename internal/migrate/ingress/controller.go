@@ -7,6 +7,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/installation"
+	"minato/internal/text/redact"
 )
 
 // ControllerCheck is the result for one installation of ingress-nginx.
@@ -29,11 +30,11 @@ type ServiceCheck struct {
 }
 
 func (c *ControllerCheck) differf(format string, v ...any) {
-	c.Differences = append(c.Differences, fmt.Sprintf(format, v...))
+	c.Differences = append(c.Differences, redact.Text(fmt.Sprintf(format, v...)))
 }
 
 func (c *ControllerCheck) hintf(format string, v ...any) {
-	c.Hints = append(c.Hints, fmt.Sprintf(format, v...))
+	c.Hints = append(c.Hints, redact.Text(fmt.Sprintf(format, v...)))
 }
 
 // check compares a successor with its controller. name is its key in the values.

@@ -12,6 +12,7 @@ import (
 	"minato/internal/inspect/report"
 	"minato/internal/model"
 	"minato/internal/text/plural"
+	"minato/internal/text/redact"
 )
 
 // Component is a job of the Service layer.
@@ -127,7 +128,7 @@ func Check(cluster *Cluster) Report {
 
 func (c *checker) add(level Level, component Component, topic, text, advice string) {
 	c.report.Findings = append(c.report.Findings,
-		Finding{Level: level, Component: component, Topic: topic, Text: text, Advice: advice})
+		Finding{Level: level, Component: component, Topic: topic, Text: redact.Text(text), Advice: advice})
 }
 
 // block adds a finding that blocks, with its remedy.

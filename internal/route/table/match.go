@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // Match says which requests of a host a rule is for. The zero value is for all.
@@ -85,11 +86,19 @@ func (c Condition) holds(value Variables) bool {
 	return v != "" && (v == c.Value || c.Pattern != nil && c.Pattern.MatchString(v))
 }
 
+// String has the value even if that is a credential, so it tells conditions apart. People get Redacted.
 func (c Condition) String() string {
+	return c.format(func(_, value string) string { return value })
+}
+
+// Redacted is like String, but hides a value that may be a credential.
+func (c Condition) Redacted() string { return c.format(redact.Value) }
+
+func (c Condition) format(show func(name, value string) string) string {
 	kind, name, _ := strings.Cut(c.Variable, "_")
 	what := map[string]string{"http": "header " + name, "cookie": "cookie " + name, "arg": "argument " + name}[kind]
 	if c.Pattern != nil {
-		return cmp.Or(what, name) + "~" + c.Pattern.String()
+		return cmp.Or(what, name) + "~" + show(name, c.Pattern.String())
 	}
-	return cmp.Or(what, name) + "=" + c.Value
+	return cmp.Or(what, name) + "=" + show(name, c.Value)
 }

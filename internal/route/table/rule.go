@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // Rule matches requests of a host, and says what happens to them.
@@ -66,14 +67,14 @@ func (r *Rule) String() string {
 		what = "passthrough"
 	}
 	for _, c := range r.When {
-		what += " with " + c.String()
+		what += " with " + c.Redacted()
 	}
 	main := r.Main()
 	to := main.String()
 	if a := r.Policy.Answer; a != nil {
 		to = fmt.Sprintf("answer %d", a.Status)
 		if len(a.Location) > 0 {
-			to += " to " + a.Location.String()
+			to += " to " + redact.URL(a.Location.String())
 		}
 	}
 	return fmt.Sprintf("%s -> %s (%s)", what, to, main.Source)

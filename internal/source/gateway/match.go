@@ -2,14 +2,17 @@ package gateway
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"k8s.io/utils/ptr"
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 	"minato/internal/text/regexsize"
 )
 
@@ -33,7 +36,7 @@ func (r *ruleReader) httpMatch(api v1.HTTPRouteMatch) (m model.RouteMatch, ok bo
 			return m, false
 		}
 	case matchRegex:
-		m.Type, m.Regexp = model.PathRegex, r.compile(m.Path)
+		m.Type, m.Regexp = model.PathRegex, r.compile("", m.Path)
 		ok = m.Regexp != nil
 	default:
 		r.unsupported("a path cannot be matched by the type %s", kind)
@@ -92,7 +95,7 @@ func (r *ruleReader) grpcMatch(api v1.GRPCRouteMatch) (m model.RouteMatch, ok bo
 		m.Type, m.Path = model.PathExact, m.Path+"/"+method
 	}
 	if m.Type == model.PathRegex {
-		m.Regexp = r.compile(m.Path)
+		m.Regexp = r.compile("", m.Path)
 		ok = m.Regexp != nil
 	} else {
 		ok = r.validPath(m.Path)
@@ -121,7 +124,7 @@ func (r *ruleReader) addValue(to *[]model.ValueMatch, name, value, kind string) 
 	switch kind {
 	case matchExact:
 	case matchRegex:
-		if v.Regexp = r.compile(value); v.Regexp == nil {
+		if v.Regexp = r.compile(name, value); v.Regexp == nil {
 			return false
 		}
 	default:
@@ -132,8 +135,9 @@ func (r *ruleReader) addValue(to *[]model.ValueMatch, name, value, kind string) 
 	return true
 }
 
-// compile returns an expression of RE2 that matches whole values, as Envoy's do; nil after a failure.
-func (r *ruleReader) compile(expression string) *regexp.Regexp {
+// compile returns an expression of RE2 that matches whole values, as Envoy's do; nil after a failure. name is that of
+// the header or the argument, and is empty for a path.
+func (r *ruleReader) compile(name, expression string) *regexp.Regexp {
 	if r.regexSize <= regexsize.Max {
 		r.regexSize += regexsize.Of(expression)
 	}
@@ -146,7 +150,11 @@ func (r *ruleReader) compile(expression string) *regexp.Regexp {
 		compiled, err = regexp.Compile("^(?:" + expression + ")$")
 	}
 	if err != nil {
-		r.unsupported("%q is no regular expression of RE2: %v", expression, err)
+		shown := strconv.Quote(expression)
+		if name != "" {
+			shown = fmt.Sprintf("the value %q for %s", redact.Value(name, expression), name)
+		}
+		r.unsupported("%s is no regular expression of RE2: %s", shown, redact.ParseError(err))
 	}
 	return compiled
 }

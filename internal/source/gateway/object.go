@@ -15,6 +15,7 @@ import (
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // Kind is a kind that minato reads for Gateways. No two have the same name.
@@ -181,7 +182,7 @@ func (s *spec) resolved(all problems) model.Condition {
 type problem struct{ reason, message string }
 
 func problemf[R ~string](reason R, format string, v ...any) *problem {
-	return &problem{string(reason), fmt.Sprintf(format, v...)}
+	return &problem{string(reason), redact.Text(fmt.Sprintf(format, v...))}
 }
 
 // problems are those of one condition. The first one gives the reason.

@@ -18,6 +18,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source/manifest/document"
 	"minato/internal/source/vendors"
+	"minato/internal/text/redact"
 )
 
 // maxObjects limits the objects that are read, and the pods that are made for them.
@@ -181,7 +182,7 @@ func (s *Set) report(o *object, field, reason string, warning bool) {
 		reason, warning = document.Unrendered, o.doc.Searched
 	}
 	s.Problems = append(s.Problems, Problem{
-		Position: at, Kind: o.kind, Namespace: o.namespace, Name: o.name, Field: field, Reason: reason,
+		Position: at, Kind: o.kind, Namespace: o.namespace, Name: o.name, Field: field, Reason: redact.Text(reason),
 		Warning: warning || o.chart().Lacks != "",
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source/manifest/document"
 	"minato/internal/source/manifest/repository"
+	"minato/internal/text/redact"
 )
 
 // Input names what to read.
@@ -140,8 +141,8 @@ func (s *Set) borrow(documents []*document.Document) {
 func (s *Set) addProblems(all ...document.Problem) {
 	for _, p := range all {
 		// A root may render one kustomization several times.
-		problem := Problem{Position: p.At, Reason: p.Reason, Warning: p.Warning, Code: p.Code, Harmless: p.Harmless,
-			Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}
+		problem := Problem{Position: p.At, Reason: redact.Text(p.Reason), Warning: p.Warning, Code: p.Code,
+			Harmless: p.Harmless, Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}
 		if !slices.Contains(s.Problems, problem) {
 			s.Problems = append(s.Problems, problem)
 		}

@@ -143,7 +143,7 @@ func TestABrokenDocumentIsReportedAndStopsNoOther(t *testing.T) {
 	for text, want := range map[string]string{
 		head + "spec:\n  type: a: b": "stdin:12: invalid YAML: mapping values are not allowed",
 		head + "spec:\n\ttype: a":    "stdin:12: invalid YAML: the line is indented with a tab",
-		head + "spec: *other":        "stdin:8: invalid YAML: unknown anchor 'other'",
+		head + "spec: *other":        "stdin:11: invalid YAML: a value begins with *, but is no alias",
 		head + "spec: &s {<<: *s}":   "stdin:8: invalid YAML: anchor 's' value contains itself",
 		bomb:                         "stdin:8: invalid YAML: document contains excessive aliasing",
 		"{\"kind\": \"Service\",\n\"a\": 1\n\"b\": 2}": "stdin:10: invalid JSON",

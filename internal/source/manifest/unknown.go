@@ -14,6 +14,7 @@ import (
 	"minato/internal/source/manifest/document"
 	"minato/internal/source/vendors"
 	"minato/internal/text/plural"
+	"minato/internal/text/redact"
 )
 
 // Unknown has the values that something fills in before the objects are applied, such as ${DOMAIN}. Each has a stand-in
@@ -37,6 +38,8 @@ var (
 	variable = regexp.MustCompile(`\$\{[^{}]+\}|\$\([\w.]+\)|\$[A-Z][A-Z0-9_]+|<[\w:/#.| -]+>|^ENC\[AES.*\]$`)
 	// capitalVariable is for annotations and paths, where nginx and regular expressions use $ and < too.
 	capitalVariable = regexp.MustCompile(`\$\{[A-Z][^{}]*\}|\$\([A-Z][\w.]*\)|<path:[^<>]+>|^ENC\[AES.*\]$`)
+	// variableDefault matches a variable with a default, as in ${TOKEN:=abc}.
+	variableDefault = regexp.MustCompile(`(?s)^\$\{(\w+)(:[-=]?|=)(.*)\}$`)
 	// capitals matches a placeholder for sed, where the API allows no capital letters.
 	capitals   = regexp.MustCompile(`[A-Z_][A-Z0-9_]{3,}`)
 	notInLabel = regexp.MustCompile(`[^a-z0-9]+`)
@@ -53,7 +56,8 @@ var (
 	addressField   = regexp.MustCompile(`\.ip$|^endpoints\.\d+\.addresses\.|^spec\.addresses\.\d+\.value$`)
 	nameField      = regexp.MustCompile(`\.(labels|matchLabels|selector)\.|(\.name|Name|\.namespace|\.host|\.hostname|` +
 		`\.image|\.subdomain|\.key|\.value|\.controller)$|\.(hosts|hostnames|values)\.\d+$`)
-	connectionKind = regexp.MustCompile(`^(Service|Ingress|Gateway|NetworkPolicy|IPAddressPool|Endpoint.*|.*Route)$`)
+	headerValueField = regexp.MustCompile(`\.(headers|queryParams|set|add)\.\d+\.value$`)
+	connectionKind   = regexp.MustCompile(`^(Service|Ingress|Gateway|NetworkPolicy|IPAddressPool|Endpoint.*|.*Route)$`)
 )
 
 // StandIn replaces the variables in a text.
@@ -62,6 +66,10 @@ func (u *Unknown) StandIn(text string) string { return u.replace(variable, text)
 func (u *Unknown) replace(variable *regexp.Regexp, text string) string {
 	return variable.ReplaceAllStringFunc(text, func(written string) string {
 		name, _, _ := strings.Cut(strings.TrimPrefix(written, "<path:"), ":") // without a default
+		name, _, _ = strings.Cut(name, "=")
+		if m := variableDefault.FindStringSubmatch(written); m != nil {
+			written = "${" + m[1] + m[2] + redact.Value(m[1], m[3]) + "}"
+		}
 		name = notInLabel.ReplaceAllString(strings.ToLower(name), "-")
 		if strings.HasPrefix(written, "ENC[") {
 			name, written = "encrypted", "ENC[…]"
@@ -170,12 +178,7 @@ func (u *Unknown) text(o *object, field, text string) any {
 		standIn = "/" + strings.TrimPrefix(standIn, "/")
 	case addressField.MatchString(field):
 		standIn = "203.0.113." + strconv.Itoa(int(1+crc32.ChecksumIEEE([]byte(standIn))%254))
-	case strings.HasSuffix(field, ".match"): // a token may look like a variable, or be the default of one
-		if written = pattern.FindString(vendors.RedactRule(text)); written == "" {
-			o.unknown = append(o.unknown, unknownValue{field, "a variable in a header or a query", standIn})
-			return standIn
-		}
-	case nameField.MatchString(field):
+	case strings.HasSuffix(field, ".match"), nameField.MatchString(field):
 	case portField.MatchString(field):
 		standIn = strconv.Itoa(int(40000 + crc32.ChecksumIEEE([]byte(standIn))%20000))
 	case o.kind == "Service" && field == "spec.type": // this and the next values allow the most
@@ -183,10 +186,18 @@ func (u *Unknown) text(o *object, field, text string) any {
 	default:
 		standIn = map[string]string{".cidr": "0.0.0.0/0", ".pathType": "ImplementationSpecific"}[path.Ext(field)]
 	}
-	written = u.Restore(u.replace(pattern, written))
-	if o.unknown = append(o.unknown, unknownValue{field, written, standIn}); connectionKind.MatchString(o.kind) {
-		u.listed = append(u.listed, written)
+
+	// A credential may look like a variable, or be the default of one.
+	if written = pattern.FindString(o.redacted(field, text)); written == "" {
+		o.unknown = append(o.unknown, unknownValue{field, "a variable in a header, a query or a login", standIn})
+	} else {
+		written = u.Restore(u.replace(pattern, written))
+		o.unknown = append(o.unknown, unknownValue{field, written, standIn})
+		if connectionKind.MatchString(o.kind) {
+			u.listed = append(u.listed, written)
+		}
 	}
+
 	if standIn == "" {
 		return nil
 	}
@@ -194,6 +205,18 @@ func (u *Unknown) text(o *object, field, text string) any {
 		return json.Number(standIn)
 	}
 	return standIn
+}
+
+// redacted returns the text of a field without the parts that may be credentials.
+func (o *object) redacted(field, text string) string {
+	if strings.HasSuffix(field, ".match") {
+		return vendors.RedactRule(text)
+	}
+	if headerValueField.MatchString(field) {
+		name := document.Rendered(o.json, "", "", nil).At(strings.TrimSuffix(field, "value") + "name")
+		return redact.Value(document.Lenient[string](name), text)
+	}
+	return redact.Text(text)
 }
 
 // unknownAt returns a variable in a field, or in what the field contains.

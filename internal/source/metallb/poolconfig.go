@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // The ConfigMap that MetalLB read up to v0.12 (its internal/config/config.go), and the key in it. The namespace is the
@@ -69,10 +70,8 @@ func (p *poolParser) parse(text string) error {
 	switch {
 	case errors.Is(err, io.EOF):
 		return nil
-	case err != nil && strings.Contains(err.Error(), "unknown anchor"): // the library quotes it, and it may be a password
-		return errors.New("not valid YAML: a value begins with *, but is no alias; put it in quotes")
 	case err != nil:
-		return fmt.Errorf("not valid YAML: %s", strings.TrimPrefix(err.Error(), "yaml: "))
+		return fmt.Errorf("not valid YAML: %s", strings.TrimPrefix(redact.ParseError(err), "yaml: "))
 	}
 	err = fields(document, "the configuration", map[string]field{
 		"address-pools":   func(n *yaml.Node) error { return each(n, "address-pools", p.pool) },

@@ -12,6 +12,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/text/nginxconf"
 	"minato/internal/text/pcre"
+	"minato/internal/text/redact"
 	"minato/internal/text/regexsize"
 )
 
@@ -236,7 +237,7 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 	if err != nil {
 		return err
 	}
-	out := &model.SnippetIf{Variable: subject[0].Variable, Written: fmt.Sprintf("if (%.200s)", strings.Join(words, " "))}
+	out := &model.SnippetIf{Variable: subject[0].Variable, Written: conditionText(words)}
 	if len(words) == 3 {
 		var operator string
 		switch operator, out.Negated = strings.CutPrefix(words[1], "!"); operator {
@@ -256,6 +257,19 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 	out.Then = c.inner(d.Block, body, out.Written)
 	s.Steps = append(s.Steps, model.SnippetStep{If: out})
 	return nil
+}
+
+// requestPart matches the start of a variable that has the name of a header, a cookie or an argument after it.
+var requestPart = regexp.MustCompile(`^(http|cookie|arg)_`)
+
+// conditionText returns a condition for people. Snippets often compare a header with an API key.
+func conditionText(words []string) string {
+	text := words[0]
+	if len(words) == 3 {
+		name := requestPart.ReplaceAllString(variableName(words[0]), "")
+		text += " " + words[1] + " " + redact.Value(name, words[2])
+	}
+	return fmt.Sprintf("if (%.200s)", text)
 }
 
 // text reads the text of a step. In nginx, the question to the server of auth-url has a path and a query of its own.

@@ -22,11 +22,13 @@ package nginx
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // Prefix begins the names of the annotations.
@@ -94,6 +96,7 @@ type reader struct {
 	namespace     string
 	annotations   map[string]string
 	reported      []string            // the names that have a finding
+	displayValues map[string]string   // see displayValue
 	authVariables map[string]string   // see readAuthVariables
 	authSteps     []model.SnippetStep // see authSnippet
 }
@@ -129,19 +132,51 @@ func (r *reader) satisfied(names ...string) {
 }
 
 func (r *reader) problem(name, format string, v ...any) {
-	const longest = 300 // a list may have a problem for each of its parts
-	value := r.written(name)
-	if len(value) > longest {
-		value = strings.ToValidUTF8(value[:longest], "") + "..."
-	}
 	what := "annotation " + Prefix + name
 	if r.configMap != "" {
 		what = "key " + name + " of " + r.configMap
 	} else if r.class != nil && r.annotations[Prefix+name] == "" {
 		what = "key " + name + " of " + r.class.title()
 	}
+	value := r.displayValue(name)
+	if !strings.HasSuffix(name, "-snippet") { // any argument of a directive may be a credential
+		what += fmt.Sprintf(" is %q", value)
+	}
+
 	r.reported = append(r.reported, name)
-	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s is %q: %s", what, value, fmt.Sprintf(format, v...)))
+	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s: %s", what, redact.Text(fmt.Sprintf(format, v...))))
+}
+
+// takesURL matches the names whose value is one address.
+var takesURL = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
+
+// displayValue returns a value for a finding, without its credentials. A long list may have a problem for each of its
+// parts, so the result is short, and is computed once.
+func (r *reader) displayValue(name string) string {
+	const longest = 300
+	if value, ok := r.displayValues[name]; ok {
+		return value
+	}
+
+	value := r.written(name)
+	switch {
+	case name == "canary-by-header-value", name == "canary-by-header-pattern":
+		value = redact.Value(r.text("canary-by-header"), value)
+	case takesURL.MatchString(name):
+		value = redact.URL(value)
+	default:
+		value = redact.Text(value)
+	}
+
+	if len(value) > longest {
+		value = strings.ToValidUTF8(value[:longest], "") + "..."
+	}
+
+	if r.displayValues == nil {
+		r.displayValues = map[string]string{}
+	}
+	r.displayValues[name] = value
+	return value
 }
 
 // hint reports a problem that has the same result in ingress-nginx.
@@ -152,7 +187,7 @@ func (r *reader) hint(name, format string, v ...any) {
 
 // close refuses all requests, because the protection by an annotation cannot be given.
 func (r *reader) close(name, format string, v ...any) {
-	r.Closed = append(r.Closed, Prefix+name+" ("+fmt.Sprintf(format, v...)+")")
+	r.Closed = append(r.Closed, Prefix+name+" ("+redact.Text(fmt.Sprintf(format, v...))+")")
 }
 
 // flag returns false if the annotation is not set.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 var (
@@ -52,7 +53,7 @@ func (r *reader) replacement(name, text string) *model.Replacement {
 	}
 	out, err := r.parseReplacement(text, name == "proxy-cookie-domain")
 	if err != nil {
-		r.problem(name, "cannot read the replacement %.200q: %v", text, err)
+		r.problem(name, "cannot read the replacement %.200q: %s", redact.Text(text), redact.ParseError(err))
 		return nil
 	}
 	return out

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 const (
@@ -311,7 +312,7 @@ func (r *reader) canary() {
 		return
 	}
 	if _, err := regexp.Compile(c.HeaderPattern); err != nil {
-		r.problem("canary-by-header-pattern", "%v", err)
+		r.problem("canary-by-header-pattern", "%s", redact.ParseError(err))
 		c.Header, c.HeaderPattern = "", ""
 	}
 	r.Canary = c

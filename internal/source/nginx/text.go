@@ -1,12 +1,14 @@
 package nginx
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // variable matches a variable in a text: $name or ${name}. A group of an expression has one digit.
@@ -43,6 +45,7 @@ func variableName(text string) string {
 // parse reads a text with variables. It has an error for a variable that the proxy does not know.
 func (r *reader) parse(s string) (model.Text, error) {
 	var out model.Text
+	whole := s
 	for s != "" {
 		at := strings.IndexByte(s, '$')
 		if at < 0 {
@@ -63,12 +66,20 @@ func (r *reader) parse(s string) (model.Text, error) {
 		} else if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
 			name = "sent_http_" + header // that of the backend; in a model.Text, the name is for the server of auth-url
 		} else if !knownVariable(name) {
-			return nil, fmt.Errorf("variable $%s is not known", name)
+			return nil, unknownVariable(whole, s[:m[1]])
 		}
 		out = append(out, model.TextPart{Variable: name})
 		s = s[m[1]:]
 	}
 	return out, nil
+}
+
+// unknownVariable returns the error for a variable in a text. It names none that may be a part of a URL's password.
+func unknownVariable(text, written string) error {
+	if !strings.Contains(redact.URL(text), written) {
+		return errors.New("a variable in its login or its query is not known")
+	}
+	return fmt.Errorf("variable $%s is not known", variableName(written))
 }
 
 // variables reads an annotation as text with variables.

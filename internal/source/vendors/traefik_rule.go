@@ -11,20 +11,25 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // maxRule bounds the depth of a rule.
 const maxRule = 1 << 16
 
 var (
-	// secretValues matches the matchers whose values may be tokens.
-	secretValues = regexp.MustCompile(`(?i)(\b(?:header|query)\w*\s*\()(?:` + "`[^`]*`" + `|"(?:\\.|[^"])*"|[^)])*\)?`)
+	// secretValues matches the matchers whose values may be tokens. Its group ends after the name of the header.
+	secretValues = regexp.MustCompile(`(?i)(\b(?:header|query)\w*\s*\((?:[\x60"][\w-]+[\x60"], *)?)` +
+		`(?:\x60[^\x60]*\x60|"(?:\\.|[^"])*"|[^)])*\)?`)
 	// matchers are those of Traefik 2 and 3.
 	matchers = regexp.MustCompile(`^((host|hostsni|path|headers?|query)(regexp)?|pathprefix|hostheader|method|clientip|alpn)$`)
 )
 
 // RedactRule returns a rule of Traefik without the values of headers and queries.
-func RedactRule(rule string) string { return secretValues.ReplaceAllString(rule, "${1}...)") }
+// It hides them all, because the rule may not parse.
+func RedactRule(rule string) string {
+	return secretValues.ReplaceAllString(rule, "${1}"+redact.Mask+")")
+}
 
 // readRule parses the rule with Go's parser, as Traefik does. v2 says that a matcher may take several values.
 func (r *traefikRoute) readRule(v2 bool) {

@@ -75,6 +75,15 @@ func TestAProblemIsRecordedOnceEachTimeThatItLasts(t *testing.T) {
 	})
 }
 
+func TestAnEventHasNoCredentials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, expect := start(t, Config{})
+		site := model.ConfigObject{Kind: "Ingress", UID: "site"}
+		r.Add("node", site, Problem{Text: "cannot reach https://ci:hush@auth.example/?token=hush"})
+		expect(0, "site:cannot reach https://***@auth.example/?token=***")
+	})
+}
+
 func TestAProblemThatIsSolvedDuringAPauseGetsNoEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, expect := start(t, Config{})

@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 const (
@@ -70,7 +71,7 @@ func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 	switch {
 	case ref.Kind == "", apierrors.IsNotFound(err):
 	case err == nil, apierrors.IsForbidden(err): // without a UID, `kubectl get events` still shows it
-		r.cfg.Events.Event(ref, corev1.EventTypeWarning, e.Reason, e.Text)
+		r.cfg.Events.Event(ref, corev1.EventTypeWarning, e.Reason, redact.Text(e.Text))
 	default:
 		return fmt.Errorf("read the object: %w", err)
 	}

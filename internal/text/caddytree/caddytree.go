@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"minato/internal/text/redact"
 )
 
 // Position is a line of a file.
@@ -27,7 +29,9 @@ type Error struct {
 func (e *Error) Error() string { return fmt.Sprintf("%s, line %d: %s", e.File, e.Number, e.Text) }
 
 // Errorf returns an Error at this position.
-func (p Position) Errorf(format string, v ...any) error { return &Error{p, fmt.Sprintf(format, v...)} }
+func (p Position) Errorf(format string, v ...any) error {
+	return &Error{p, redact.Text(fmt.Sprintf(format, v...))}
+}
 
 // Line is a server block with its keys, a directive or an option, with the lines of the block that it opens.
 type Line struct {

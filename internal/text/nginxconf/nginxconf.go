@@ -64,7 +64,9 @@ func Parse(text string) ([]Directive, error) {
 	c := comparison{rest: text}
 	all := c.block(parsed.GetDirectives(), 0)
 	if c.skip(); c.failed || c.rest != "" {
-		return nil, fmt.Errorf("its syntax is not clear at %.30q", strings.ReplaceAll(c.rest, backslashes, `\\`))
+		before := text[:len(text)-len(c.rest)] // the text itself may have a credential
+		column := len(before) - strings.LastIndexByte(before, '\n')
+		return nil, fmt.Errorf("its syntax is not clear in line %d, column %d", strings.Count(before, "\n")+1, column)
 	}
 	return all, nil
 }

@@ -86,7 +86,7 @@ func TestABrokenFolderIsNamedAndLeavesOnlyLoadedImages(t *testing.T) {
 		"\n\n[host.\"a\"\n": "line ", `server = "ftp://a"`: "not a URL", `capabilities = ["pul"]`: `"pul"`,
 		`ca = "gone.crt"`: "gone.crt", `ca = "hosts.toml"`: "PEM", `ca = 1`: "must be a string", `host = "a"`: "host",
 		`client = "hosts.toml"`: "client certificate", `[host.mirror.lan]`: "quotes", `skip_verify = "true"`: "skip_verify",
-		`header = "a"`: "must be a table",
+		`header = "a"`: "must be a table", `server = "ftp://ci:hush@a"`: `"ftp://***@a" is not a URL`,
 	} {
 		f := folderOf(t, map[string]string{"quay.io/hosts.toml": text, "ghcr.io/hosts.toml": `server = "http://a"`})
 		got, problems := synced(t, f, "quay.io")

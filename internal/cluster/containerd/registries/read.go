@@ -19,6 +19,8 @@ import (
 	"golang.org/x/net/http/httpguts"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"minato/internal/text/redact"
 )
 
 // registry holds the settings of one folder.
@@ -96,7 +98,8 @@ func read(dir string) (r registry) {
 	}
 	unknown, err := r.parse(text)
 	for _, key := range unknown {
-		r.ignored = append(r.ignored, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, key))
+		name := redact.Text(key.String()) // it may start with the URL of a host
+		r.ignored = append(r.ignored, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
 	}
 	// containerd 1.6 also reads Docker's files beside a hosts.toml without hosts.
 	if err == nil && len(r.hosts)+len(r.server.CA)+len(r.server.Client) == 0 {
@@ -182,7 +185,7 @@ func (h *host) addDockerFiles(dir string) error {
 func (h *host) check() error {
 	if h.url != "" {
 		if u, err := h.parseURL(); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-			return fmt.Errorf("%q is not a URL such as https://registry.example.com:5000", h.url)
+			return fmt.Errorf("%q is not a URL such as https://registry.example.com:5000", redact.URL(h.url))
 		}
 	}
 	for _, c := range h.Capabilities {

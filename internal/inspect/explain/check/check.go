@@ -10,6 +10,7 @@ import (
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/inspect/explain/policy"
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // checker collects the findings.
@@ -69,7 +70,7 @@ func (c *checker) found(code model.Code, severity Severity, kind string, name mo
 		all = &c.report.Notes
 	}
 	*all = append(*all, Finding{Code: code, Severity: severity, Kind: kind, Namespace: name.Namespace, Name: name.Name,
-		Field: field, Reason: model.FormatText("%s", reason), Advice: advice})
+		Field: field, Reason: model.FormatText("%s", redact.Text(reason)), Advice: redact.Texts(advice)})
 	if kind == "Service" {
 		(*all)[len(*all)-1].Cause = explain.ServiceRef(name)
 	}
@@ -77,7 +78,7 @@ func (c *checker) found(code model.Code, severity Severity, kind string, name mo
 }
 
 func (c *checker) unchecked(all ...string) {
-	for _, text := range all {
+	for _, text := range redact.Texts(all) {
 		if !c.listed[text] {
 			c.listed[text], c.report.NotChecked = true, append(c.report.NotChecked, text)
 		}

@@ -95,6 +95,8 @@ func readURL(d *explain.Destination, s string) (string, error) {
 		u.Path = "/"
 	}
 	u.RawPath = table.EscapedPath(u) // as the proxy reads it
+	// A client escapes spaces too. In a message, a raw one would end the URL before the rest of a token.
+	u.RawQuery = strings.ReplaceAll(u.RawQuery, " ", "%20")
 	d.Guessed = false
 	switch u.Scheme = strings.ToLower(u.Scheme); u.Scheme {
 	case "http", "https", "ws", "wss":

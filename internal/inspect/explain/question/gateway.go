@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/text/redact"
 )
 
 // gatewayKinds are the kinds of the Gateway API that a destination may name.
@@ -20,17 +22,26 @@ var gatewayKinds = []string{model.KindGateway, model.KindHTTPRoute, model.KindGR
 // anyHost stands for the name of a Gateway whose routes are for every host.
 const anyHost = "any.invalid"
 
-// namedGateway reads gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, and the name of a route.
+// namedGateway reads gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, and the name of a route, which
+// may end with :INDEX of a rule.
 func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Destination, err error) {
 	a := w.Conditions()
 	var r *model.Route
 	if kind != model.KindGateway {
-		ref := model.ObjectRef{Kind: kind, ObjectName: inNamespace(rest, q.Namespace)}
+		name, index, hasIndex := strings.Cut(rest, ":")
+		ref := model.ObjectRef{Kind: kind, ObjectName: inNamespace(name, q.Namespace)}
 		if r = a.All.Route(ref); r == nil {
 			return d, w.missing(kind, ref.ObjectName, "there is no %s%s", ref,
 				w.lookWith("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
 		}
 		example := w.routeExample(r)
+		if hasIndex {
+			rule, err := strconv.Atoi(index)
+			if err != nil || rule < 0 || rule >= len(r.Rules) {
+				return d, explain.Questionf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
+			}
+			example = ruleExample(w.Snapshot, r, rule)
+		}
 		if _, rest = kindOf(example); !strings.HasPrefix(example, "gateway/") {
 			for _, p := range r.Parents {
 				if g := a.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
@@ -72,9 +83,19 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 	return d, err
 }
 
-// RouteExample returns a destination that a rule of a route is meant for. If no listener has taken the route, it is the
-// name of the route.
+// RouteExample returns a destination that a rule of a route is meant for, and that people may see. If its URL would
+// contain a credential, it names the rule instead.
 func RouteExample(s *model.Snapshot, r *model.Route, rule int) string {
+	example := ruleExample(s, r, rule)
+	if redact.URL(example) != example {
+		return fmt.Sprintf("%s/%s:%d", strings.ToLower(r.Ref.Kind), r.Ref.ObjectName, rule)
+	}
+	return example
+}
+
+// ruleExample returns a URL at a Gateway that a rule is meant for. If no listener has taken the route, it returns the
+// name of the route.
+func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
 	for _, p := range r.Parents {
 		g := s.GatewayAPI.Gateway(p.Gateway)
 		if g == nil || len(p.Attachments) == 0 {
@@ -129,7 +150,7 @@ func exampleURL(l *model.Listener, hostnames []string, path string) string {
 	return fmt.Sprintf("%s://%s:%d", l.Protocol.Transport(), host, l.Port)
 }
 
-// routeExample is RouteExample, but it prefers a listener that no older route has taken.
+// routeExample is ruleExample for the first rule, but it prefers a listener that no older route has taken.
 func (w reader) routeExample(r *model.Route) string {
 	for _, p := range r.Parents {
 		if g := w.Snapshot.GatewayAPI.Gateway(p.Gateway); g != nil {
@@ -140,5 +161,5 @@ func (w reader) routeExample(r *model.Route) string {
 			}
 		}
 	}
-	return RouteExample(w.Snapshot, r, 0)
+	return ruleExample(w.Snapshot, r, 0)
 }

@@ -13,6 +13,7 @@ import (
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
 	"minato/internal/route/table"
+	"minato/internal/text/redact"
 )
 
 // fitsProxy compares the URL's scheme with the port at which it has reached an Ingress proxy. It returns false if the
@@ -96,7 +97,8 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		to, asked := last.r.Asked.Location, last.r.Asked
 		loops := slices.Contains(chain, to.String())
 		chain = append(chain, to.String())
-		if r.Redirects = chain[1:]; loops || explain.TooLong(chain) {
+		r.Redirects = redact.Texts(chain[1:])
+		if loops || explain.TooLong(chain) {
 			t.loop(chain, last)
 			return
 		}

@@ -15,6 +15,8 @@ import (
 	yamlnode "go.yaml.in/yaml/v3"
 	strictjson "sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
+
+	"minato/internal/text/redact"
 )
 
 // Document is one YAML document or JSON value of a file.
@@ -141,6 +143,8 @@ var (
 	typeField  = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
 	wholeFloat = regexp.MustCompile(`": *\d+\.0+\s*[,}]`) // kubectl sends 80.0 as 80, and so does the YAML parser
 	yamlError  = regexp.MustCompile(`(?s)^.*?yaml: (?:line (\d+): )?(.*)`)
+
+	unknownAlias = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 )
 
 // Split cuts a file into documents at the same lines as kubectl does. kubectl's own reader tells no line numbers, and
@@ -203,7 +207,7 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 		errors.As(json.Unmarshal(d.text, new(json.RawMessage)), &syntax):
 		return nil, d.lineAt(max(0, int(syntax.Offset)-1)), fmt.Errorf("invalid JSON: %w", syntax)
 	}
-	reason := err.Error()
+	reason := redact.ParseError(err)
 	if m := yamlError.FindStringSubmatch(reason); m != nil {
 		line, _ = strconv.Atoi(m[1]) // 0 if the parser tells no line
 		reason = m[2]
@@ -216,6 +220,9 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 	}
 	if line == 0 && template >= 0 {
 		return nil, d.lineAt(template), errUnrendered
+	}
+	if m := unknownAlias.FindStringSubmatch(err.Error()); m != nil { // the reason lacks both its name and its line
+		line = d.lineAt(max(0, bytes.Index(d.text, []byte("*"+m[1]))))
 	}
 	if strings.HasPrefix(strings.TrimLeft(d.textOf(line), " "), "\t") {
 		reason = "the line is indented with a tab; use spaces"

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source/manifest/document"
+	"minato/internal/text/redact"
 )
 
 // Release is a chart with its values.
@@ -46,10 +48,10 @@ func (rel *Release) InFolder(top, folder string, name func(string) string) {
 // Refuse records a mistake with which the release cannot be deployed.
 func (rel *Release) Refuse(format string, v ...any) { rel.Err = refusal(fmt.Sprintf(format, v...)) }
 
-// Lack records a file of values that is out of reach. The query of a URL may have a token.
+// Lack records a file of values that is out of reach.
 func (rel *Release) Lack(file string) {
-	file, _, _ = strings.Cut(file, "?")
-	rel.Unread = append(rel.Unread, file[strings.LastIndexAny(file, "/@")+1:])
+	file, _, _ = strings.Cut(redact.URL(file), "?")
+	rel.Unread = append(rel.Unread, path.Base(file))
 }
 
 // Setting is one value, as for Helm's --set.
@@ -168,7 +170,7 @@ func (rel Release) template(d *document.Document) (name string, own bool) {
 
 // failure is one line. It is a doubt if the chart refuses values that are all known.
 func (rel Release) failure(err error) document.Problem {
-	text := []rune(strings.Join(strings.Fields(rel.redact(err.Error())), " "))
+	text := []rune(strings.Join(strings.Fields(redact.Text(rel.hideValues(err.Error()))), " "))
 	if len(text) > 300 { // the cause follows the calls of the templates
 		text = []rune(fmt.Sprintf("%s … %s", string(text[:80]), string(text[len(text)-220:])))
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"minato/internal/source/manifest/document"
+	"minato/internal/text/redact"
 )
 
 // Values is one source of the values of a release.
@@ -143,16 +144,17 @@ func locate(all []Values, rendered *document.Document, field string) (at documen
 }
 
 var (
-	secretName = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|credential|auth|dsn|cert|salt|env|config|ur[il]|` +
-		`\b(string)?data|connection|webhook|args|command`)
-	secretValue = regexp.MustCompile(`[=@]|: `) // settings of its own, or a login
+	// mayHoldSecret matches the paths of values that are no credentials, but often contain some.
+	mayHoldSecret = regexp.MustCompile(`(?i)env|config|ur[il]|\b(string)?data|connection|webhook|args|command`)
+	secretValue   = regexp.MustCompile(`[=@]|: `) // settings of its own, or a login
 )
 
-// redact takes the values that may be secrets out of a message, since a template can put any value there.
-func (rel Release) redact(message string) string {
+// hideValues takes the values that may be secrets out of a message, since a template can put any value there.
+func (rel Release) hideValues(message string) string {
 	var secrets []string
 	note := func(path, text string) {
-		if len(text) > 3 && (secretName.MatchString(path) || secretValue.MatchString(text)) {
+		isSecret := redact.IsCredentialName(path) || mayHoldSecret.MatchString(path) || secretValue.MatchString(text)
+		if len(text) > 3 && isSecret {
 			quoted := strconv.Quote(text)
 			secrets = append(secrets, text, quoted[1:len(quoted)-1], base64.StdEncoding.EncodeToString([]byte(text)))
 			for line := range strings.Lines(text) { // toYaml indents them
@@ -170,7 +172,7 @@ func (rel Release) redact(message string) string {
 	}
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
 	for _, s := range secrets {
-		message = strings.ReplaceAll(message, s, "***")
+		message = strings.ReplaceAll(message, s, redact.Mask)
 	}
 	return message
 }

@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/openapi"
 
 	"minato/internal/source/manifest/document"
+	"minato/internal/text/redact"
 )
 
 // An object of this version stands for a Gap, so that the overlays give it their namespace.
@@ -96,20 +97,32 @@ func (c *cleaner) leaveOut(field, reason string) { c.report(field, "", reason, t
 // keeps makes an entry local, or reports why it cannot. An empty entry is kept.
 func (c *cleaner) keeps(field string, entry *string) bool {
 	path, ok := c.local(*entry)
+	shown := entryName(*entry)
 	switch _, err := os.Stat(resolve(c.folder, *entry)); {
 	case *entry == "":
 		return true
 	case ok:
 		*entry = path
 	case remote.MatchString(*entry):
-		c.report(field, *entry, *entry+": minato fetches nothing, so this is left out", true)
+		c.report(field, *entry, shown+": minato fetches nothing, so this is left out", true)
 	case err == nil:
-		c.report(field, *entry, *entry+": it is outside the repository, so it is left out", true)
+		c.report(field, *entry, shown+": it is outside the repository, so it is left out", true)
 	default: // the files of generators often have passwords, and are not committed
-		c.report(field, *entry, *entry+": there is no such file or folder",
+		c.report(field, *entry, shown+": there is no such file or folder",
 			strings.HasSuffix(field, "Generator") || strings.Contains(*entry, "{"))
 	}
 	return ok
+}
+
+// inlineYAML matches an entry that is an object or a patch, and no path.
+var inlineYAML = regexp.MustCompile(`:\s|":`)
+
+// entryName returns an entry for a message, without the credentials of a URL or the content of misplaced YAML.
+func entryName(entry string) string {
+	if inlineYAML.MatchString(entry) && !strings.HasPrefix(entry, "http") {
+		return "YAML in place of a path"
+	}
+	return redact.URL(entry)
 }
 
 func (c *cleaner) files(field string, entries []string) (kept []string) {
@@ -130,7 +143,7 @@ func (c *cleaner) sources(field string, entries []string, k *Kustomization) (kep
 			kept = append(kept, entry)
 			continue
 		}
-		if gap := c.gap(Gap{Source: "the base " + entry}); field == "resources" {
+		if gap := c.gap(Gap{Source: "the base " + entryName(entry)}); field == "resources" {
 			kept = append(kept, gap)
 		} else {
 			k.Resources = append(k.Resources, gap)

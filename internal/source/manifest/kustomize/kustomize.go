@@ -8,7 +8,6 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -192,52 +191,6 @@ func (b *build) collect(objects resmap.ResMap) error {
 		d.Searched, b.Documents = true, append(b.Documents, d)
 	}
 	return nil
-}
-
-var (
-	// wrapping matches the words that each level of kustomizations puts before an error.
-	wrapping = regexp.MustCompile(`^(.*(recursed (accumulation of|merging from) path '[^']*'|accumulateDirectory): "?)?` +
-		`(accumulating resources: accumulation err='[^']*'[^']*': file does not exist': )?`)
-	// certain matches the errors that a part which is left out cannot cause.
-	certain = regexp.MustCompile(`already registered id|cycle detected`)
-	// goValue matches the pointers and the ids that kustomize prints as Go's values.
-	goValue = regexp.MustCompile(`&\{0x[^}]*\}|resid\.ResId\{.*?Kind:"(\w*)".*?Name:"([^"]*)"[^}]*\}`)
-	// contents matches the values that a message quotes, which may be those of a Secret.
-	contents = regexp.MustCompile(`: node contents:.*| ?\[patch: ".*"\]|literal sources .*(expected key=value)`)
-	quoted   = regexp.MustCompile(`'[^' ]+'`)
-)
-
-// failure describes an error of kustomize, which names no lines. A fault in the syntax of a file has one.
-func (b *build) failure(err error) document.Problem {
-	if b.fault != nil {
-		return *b.fault
-	}
-	for _, file := range b.Files {
-		for _, d := range b.documentsOf(file) {
-			if _, problem := d.JSON(); problem != nil && d.Mentions("apiVersion") && isYAML(file) {
-				return *problem
-			}
-		}
-	}
-	reason := wrapping.ReplaceAllString(strings.Join(strings.Fields(err.Error()), " "), "")
-	reason = contents.ReplaceAllString(reason, "$1")
-	reason = goValue.ReplaceAllString(strings.ReplaceAll(reason, `\`, ""), "$1 $2")
-	reason = strings.TrimSuffix(strings.ReplaceAll(reason, "  :", ":"), `""`)
-	reason = quoted.ReplaceAllStringFunc(reason, func(word string) string {
-		if path := strings.Trim(word, "'"); filepath.IsAbs(path) {
-			return "'" + b.Name(path) + "'"
-		}
-		return word
-	})
-	if text := []rune(reason); len(text) > 400 { // it may quote a whole patch
-		reason = string(text[:150]) + " … " + string(text[len(text)-250:])
-	}
-	at := document.Position{File: b.Name(cmp.Or(FileIn(b.Folder), b.Folder))}
-	if b.partial && !certain.MatchString(reason) {
-		return document.Problem{At: at, Warning: true,
-			Reason: "kustomize cannot render it without the parts that minato leaves out: " + reason}
-	}
-	return document.Problem{At: at, Reason: "kustomize cannot render it: " + reason}
 }
 
 func isYAML(file string) bool {

@@ -20,6 +20,7 @@ type patch struct {
 	target *types.Selector    // nil if the document names its object
 	inline *document.Document // the kustomization that contains it; nil if it has a file
 	field  string             // of that kustomization
+	text   string             // of the whole inline patch, as kustomize quotes it
 }
 
 // mayChange reports whether the patch may be for an object. Prefixes and suffixes may have changed its name since.

@@ -72,7 +72,7 @@ func (c *cleaner) patch(field string, p Patch) (all []Patch) {
 		}
 		written := patch{Document: d, target: p.Target}
 		if p.Path == "" {
-			written.inline, written.field = c.file, field
+			written.inline, written.field, written.text = c.file, field, strings.TrimSpace(p.Patch)
 		}
 		c.patches = append(c.patches, written)
 		// A patch with a target may find nothing.

@@ -12,6 +12,7 @@ import (
 	"minato/internal/source/manifest/document"
 	"minato/internal/source/manifest/helm"
 	"minato/internal/source/manifest/kustomize"
+	"minato/internal/text/redact"
 )
 
 // maxDeployers ends a root whose deployers make new ones forever.
@@ -171,7 +172,7 @@ func (d *deployment) root(cluster string) *Root {
 			name += andOthers
 		}
 		if cluster != "" {
-			name += " for " + cluster
+			name += " for " + redact.URL(cluster)
 		}
 		d.clusters[cluster] = &Root{Name: name, entry: first, cluster: cluster, path: d.entry.path}
 	}
