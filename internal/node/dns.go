@@ -1,11 +1,14 @@
 package node
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"time"
 
 	"minato/internal/apply"
 	"minato/internal/dataplane/nftables/kernel"
@@ -18,6 +21,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/wake"
 )
 
 // resolvConf lists the resolvers of this machine.
@@ -69,7 +73,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	}
 	c := dnsserver.Config{
 		Netns: ns, Addrs: cfg.Zone.Addrs, Port: 53, Table: d.table, Log: cfg.Log, Handover: cfg.Sockets, Shared: cfg.Shared,
-		Metrics: 9153, Clients: cfg.Clients, Settings: defaults, Machine: cfg.Machine,
+		Metrics: 9153, Clients: cfg.Clients, Settings: defaults, Machine: cfg.Machine, Configured: d.Configured,
 		Cluster: cfg.Zone.Reverse, // the host cannot reach these ranges; other upstreams are asked from its namespace
 	}
 	if cfg.Port != 0 { // the LAN can reach the node's addresses; metrics are among those of the node
@@ -126,6 +130,32 @@ func (d *DNS) publishers() []apply.Publisher {
 	return []apply.Publisher{d.corefile, d.table, d.lastGood}
 }
 
+// Configured returns an error until the server has its Corefile, from the API or from the last process. Without it, the
+// server would ignore its acl, and send the names of private zones to the wrong upstreams.
+func (d *DNS) Configured() error {
+	switch {
+	case d.restored || d.corefile.HasLoaded():
+		return nil
+	case !d.corefile.HasRead():
+		return errors.New("the Corefile has not been read")
+	case d.cfg.Port == 0:
+		return nil // it is the only server at its address, so the defaults are better than no DNS
+	}
+	return errInvalidCorefile
+}
+
+var errInvalidCorefile = errors.New("the Corefile has an error; see the Events of its ConfigMap")
+
+// saveNames keeps the names on disk. It begins only with a Corefile, or the next process would restore the defaults.
+func (d *DNS) saveNames(ctx context.Context) error {
+	for d.Configured() != nil {
+		if wake.Sleep(ctx, 10*time.Millisecond) != nil {
+			return nil
+		}
+	}
+	return d.lastGood.Run(ctx)
+}
+
 // Check returns the problems of a Corefile.
 func (d *DNS) Check(c *model.DNSConfig) []model.DNSProblem { return corefile.Problems(c, d.host()) }
 
@@ -134,7 +164,7 @@ func (d *DNS) Arrivals() uint64 { return d.server.Arrivals() }
 
 // Start starts the server. See Node.Start.
 func (d *DNS) Start(run, serve Start) {
-	run("names on disk", d.lastGood.Run)
+	run("names on disk", d.saveNames)
 	serve("DNS", d.server.Run)
 	serve("DNS probes", d.serveProbes)
 }

@@ -21,7 +21,6 @@ import (
 	"minato/internal/dns/corefile"
 	"minato/internal/model"
 	"minato/internal/sys/drain"
-	"minato/internal/sys/wake"
 )
 
 // Pod is DNS or Ingress in an ordinary pod; with neither, it is the controller. It needs no privileges, and programs
@@ -51,8 +50,8 @@ func NewPod(cfg Config) (*Pod, error) {
 	if d := cfg.DNS; d != nil {
 		publishers = append(d.publishers(), d.members)
 		metrics.MustRegister(d.server)
-		n.serve("DNS", p.onceComplete(d.restored, d.server.Run))
-		n.run("names on disk", p.onceComplete(false, d.lastGood.Run))
+		n.serve("DNS", d.server.Run)
+		n.run("names on disk", d.saveNames)
 	} else if cfg.Ingress != nil {
 		if err := n.openIngress(); err != nil {
 			return nil, err
@@ -74,20 +73,6 @@ func (p *Pod) Start(run, serve Start) { p.node.Start(run, serve) }
 // Node returns the part of the Pod that answers questions about its state. It has no Proxy.
 func (p *Pod) Node() *Node { return p.node }
 
-// onceComplete delays a part of DNS until the state is complete, unless that of the last process is restored. A
-// container that has restarted may still be an endpoint. Without the Corefile it would ignore its acl, and send the
-// names of stub domains to the wrong upstreams.
-func (p *Pod) onceComplete(restored bool, run func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		for !restored && !p.complete.Load() {
-			if wake.Sleep(ctx, 10*time.Millisecond) != nil {
-				return nil
-			}
-		}
-		return run(ctx)
-	}
-}
-
 // readiness is the last apply.Publisher of a Pod.
 type readiness struct{ *Pod }
 
@@ -104,7 +89,7 @@ func (r readiness) Publish(_ context.Context, next *model.Snapshot, _ func(model
 	if d := r.node.cfg.DNS; d != nil {
 		process := d.corefile.Process()
 		r.process.Store(&process)
-		complete = next.DNSKnown && d.corefile.Problem() == ""
+		complete = d.corefile.HasLoaded()
 	}
 	if complete {
 		r.complete.Store(true)
@@ -117,7 +102,7 @@ func (p *Pod) Ready() error {
 	d := p.node.cfg.DNS
 	switch {
 	case !p.complete.Load() && d != nil && d.corefile.Problem() != "":
-		return errors.New("the Corefile has an error; see the Events of its ConfigMap")
+		return errInvalidCorefile
 	case !p.complete.Load():
 		return errors.New("not all objects have been read from the API; see the log")
 	case d != nil:

@@ -150,3 +150,36 @@ func TestOtherMachinesMayNotAskTheAgent(t *testing.T) {
 	w.start("--components", "proxy,dns", "--dns-clients", "203.0.113.0/24")
 	await(t, func() error { return q.AskWithin(webName, time.Second) })
 }
+
+func TestANewAgentAnswersOnlyWithAValidCorefile(t *testing.T) {
+	t.Parallel()
+	w, q := newWorldWithDNS(t)
+	expectClosed := func(why string) {
+		t.Helper()
+		w.awaitPorts(map[string]bool{":10256": true})
+		await(t, func() error {
+			if got := w.get(nodeAddr + ":10256/readyz"); !strings.Contains(got, why) {
+				return fmt.Errorf("/readyz says %q, want %q", got, why)
+			}
+			return nil
+		})
+		w.eventually(one) // the Services are applied
+		if listening := dnsProcesses(t, w.node); len(listening) > 0 {
+			t.Errorf("DNS takes queries although %s", why)
+		}
+	}
+
+	forbid := w.forbid()
+	forbid("configmaps", "list watch")
+	w.api.Set(corefile(". {\n  forward\n}"))
+	end := w.start("--components", "proxy,dns")
+	expectClosed("the Corefile has not been read")
+
+	end(unix.SIGTERM) // it must not save the defaults for its successor
+	forbid("", "")
+	w.start("--components", "proxy,dns")
+	expectClosed("the Corefile has an error")
+
+	w.api.Set(corefile(".:53 {\n kubernetes cluster.local\n}"))
+	eventuallyAnswers(t, q)
+}

@@ -35,6 +35,8 @@ type Applier struct {
 	good        atomic.Pointer[model.DNSConfig]
 	process     Process
 	problem     atomic.Pointer[string]
+	read        atomic.Bool // see HasRead
+	loaded      atomic.Bool // see HasLoaded
 }
 
 // Name is the component's name in reports.
@@ -48,12 +50,24 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 	if next.DNSKnown && !next.DNS.Equal(a.last) {
 		a.take(next.DNS)
 	}
+	if next.DNSKnown {
+		if a.Problem() == "" {
+			a.loaded.Store(true)
+		}
+		a.read.Store(true)
+	}
 	if a.Note != nil && a.note != a.noted {
 		a.noted = a.note
 		a.Note(a.note)
 	}
 	return nil
 }
+
+// HasRead reports whether Publish has seen the API's configuration, valid or not. It may be called at any time.
+func (a *Applier) HasRead() bool { return a.read.Load() }
+
+// HasLoaded reports whether Publish has ever applied the API's configuration. It may be called at any time.
+func (a *Applier) HasLoaded() bool { return a.loaded.Load() }
 
 // InForce returns the configuration that is in force, nil for none. It may be called at any time.
 func (a *Applier) InForce() *model.DNSConfig { return a.good.Load() }

@@ -66,6 +66,9 @@ type Config struct {
 	// Member reports whether an address outside Clients belongs to the cluster, and so is answered too. It may be nil.
 	Member func(netip.Addr) bool
 
+	// Configured returns an error until the server may answer with its settings. It may be nil.
+	Configured func() error
+
 	Settings      directive.Settings // in force until Configure is called
 	Machine       []netip.Addr       // see directive.Settings; it holds with all settings
 	UpstreamNetns netns.NS           // namespace from which upstreams are asked: the host's, where 127.0.0.53 works
@@ -182,10 +185,18 @@ const grace = 2 * time.Second
 // Run listens until ctx ends, and then returns nil. It fails if it cannot listen; see listen for the exception. When it
 // returns, everything that it has started and added is gone.
 func (s *Server) Run(ctx context.Context) (err error) {
-	s.notReady("starting to listen")
 	defer s.notReady("stopped")
 	defer s.inner.close()
 	defer s.forward.Close()
+
+	// An endpoint waits without a socket, so that clients are refused at once and can try another one. But a successor
+	// has to claim the old process's sockets before that process ends.
+	refuseWhileWaiting := s.cfg.Own && !s.cfg.Handover.Succeeding()
+	if refuseWhileWaiting && s.awaitSettings(ctx) != nil {
+		return nil
+	}
+
+	s.notReady("starting to listen")
 	socks, err := s.listen(ctx)
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return nil
@@ -194,9 +205,13 @@ func (s *Server) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, socks.Close()) }()
+	if s.awaitSettings(ctx) != nil {
+		return nil
+	}
 	if socks.Inherited {
 		s.awaitTable(ctx)
 	}
+
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var wg sync.WaitGroup
@@ -266,6 +281,22 @@ func (s *Server) listen(ctx context.Context) (*listen.Sockets, error) {
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// awaitSettings waits until the server is configured. It returns an error only if ctx ends.
+func (s *Server) awaitSettings(ctx context.Context) error {
+	for s.cfg.Configured != nil {
+		missing := s.cfg.Configured()
+		if missing == nil {
+			break
+		}
+
+		s.notReady(missing.Error())
+		if err := wake.Sleep(ctx, 5*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // awaitTable leaves questions to the old process until the table is complete.
