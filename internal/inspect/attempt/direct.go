@@ -5,9 +5,10 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"strings"
 	"sync"
 	"time"
+
+	"minato/internal/sys/neterr"
 
 	"github.com/miekg/dns"
 )
@@ -90,16 +91,17 @@ func (d Direct) connect(ctx context.Context, protocol string, to netip.AddrPort)
 	return Observation{Outcome: Silent}
 }
 
-// failure classifies the error of a connection. It reads the text, because Windows has other error numbers.
+// failure classifies the error of a connection.
 func failure(err error) Observation {
-	if e := net.Error(nil); errors.As(err, &e) && e.Timeout() {
+	switch {
+	case neterr.IsTimeout(err):
 		return Observation{Outcome: TimedOut}
+	case neterr.IsRefused(err):
+		return Observation{Outcome: Refused}
 	}
+
 	for errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err)
-	}
-	if strings.Contains(err.Error(), "refused") {
-		return Observation{Outcome: Refused}
 	}
 	return Observation{Outcome: Unreachable, Detail: err.Error()}
 }

@@ -15,8 +15,9 @@ import (
 	"path"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
+
+	"minato/internal/sys/neterr"
 )
 
 // Client sends requests to the control socket of a running instance.
@@ -149,7 +150,7 @@ func (c *Client) do(ctx context.Context, method, path string, q url.Values, body
 		err = asked.Err // the user did not type this URL, so leave it out
 	}
 	switch {
-	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
+	case errors.Is(err, fs.ErrNotExist), neterr.IsRefused(err):
 		return nil, ErrNotRunning
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("ask the instance: %w; run the command as root or as the user who started the instance", err)

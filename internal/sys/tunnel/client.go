@@ -11,8 +11,9 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"slices"
-	"syscall"
 	"time"
+
+	"minato/internal/sys/neterr"
 )
 
 // Client connects to Services through an API.
@@ -68,7 +69,7 @@ func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header,
 	}
 	at.RawQuery = q.Encode()
 	res, err := c.send(ctx, http.MethodPost, at, h)
-	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) { // from a process that is being replaced
+	if errors.Is(err, io.EOF) || neterr.IsReset(err) { // from a process that is being replaced
 		res, err = c.send(ctx, http.MethodPost, at, h)
 	}
 	if err != nil || res.StatusCode == want {

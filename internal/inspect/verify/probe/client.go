@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"time"
 
+	"minato/internal/sys/neterr"
+
 	"github.com/miekg/dns"
 )
 
@@ -92,13 +94,12 @@ func Observe(ctx context.Context, dial Dialer, probes []Probe, timeout time.Dura
 }
 
 func failure(err error) Failure {
-	var netErr net.Error
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case neterr.IsRefused(err):
 		return Refused
-	case errors.Is(err, syscall.ENETUNREACH), errors.Is(err, syscall.EHOSTUNREACH):
+	case neterr.IsUnreachable(err):
 		return Unreachable
-	case errors.As(err, &netErr) && netErr.Timeout():
+	case neterr.IsTimeout(err):
 		return TimedOut
 	}
 	return Broken
