@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -106,6 +107,10 @@ func (h *tutorialHost) shell(ctx context.Context, line string) *exec.Cmd {
 	cmd.Dir = h.dir
 	cmd.Env = append(os.Environ(), "PATH="+h.programs()+":"+os.Getenv("PATH"),
 		"no_proxy=*", "NO_PROXY=*") // lessons connect only to the cluster
+
+	// A loop or a pipe has more processes than the shell, and they would keep its output open.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
 	return cmd
 }
 

@@ -55,6 +55,33 @@ func TestEveryLessonRunsWhole(t *testing.T) {
 	}
 }
 
+func TestAStepNamesAnUnreachableAddressAndCanBeRepeated(t *testing.T) {
+	long(t)
+	t.Parallel()
+	w := world.Start(t, world.Config{Images: []string{"nginx", "nginx:1.12", "redis:3.2", "thr3a/debugger"},
+		Up: []string{"--nodes", "2"}, IPv4: lessonsNeedIPv4})
+	term := w.Terminal(t, "/", "minato tutorial expose --lang en")
+	for step := 1; step <= 3; step++ {
+		term.Expect(t, netTime, fmt.Sprintf(`expose %d/\d+ (?s:.*)Enter: run it here`, step))
+		term.Type(t, "\n")
+		term.Expect(t, lessonTime, `✓ as expected`)
+	}
+
+	w.Must(t, "nft", "table ip wall { chain out { type filter hook output priority 0; tcp dport 8080 drop; }; }")
+	term.Expect(t, netTime, `A load balancer(?s:.*)Enter: run it here`)
+	term.Type(t, "\n")
+	term.Expect(t, lessonTime, `curl: \(28\)(?s:.*)found +the command failed: curl: \(28\)(?s:.*)r: run the commands again`)
+
+	w.Must(t, "nft", "delete table ip wall")
+	term.Type(t, "r\n")
+	repeated := term.Expect(t, lessonTime, `service/sample-lb replaced(?s:.*)✓ as expected`)
+	if strings.Contains(repeated, "exit code") {
+		t.Errorf("a command fails when the step is repeated:\n%s", repeated)
+	}
+	term.Type(t, "q\n")
+	term.Expect(t, netTime, `Stopped; nothing was deleted`)
+}
+
 func TestTutorialAtATerminal(t *testing.T) {
 	t.Parallel()
 	w := world.Start(t, world.Config{Images: []string{"nginx", "thr3a/debugger"}, Up: []string{"--nodes", "1"},

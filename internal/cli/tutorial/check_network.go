@@ -76,6 +76,8 @@ func (c answers) Want(l Lang) string {
 func (c answers) Judge(l Lang, a Answer) string {
 	kinds, missed := distinct(a)
 	switch {
+	case len(kinds) == 0 && a.Err != "":
+		return failed(l, a)
 	case len(kinds) == 0:
 		return l.Say("no answer", "応答がありません")
 	case missed > 0:
@@ -111,7 +113,7 @@ func get(namespace, from, url string, times int) string {
 		url += " --connect-to ::" + via + ":"
 	}
 	script := fmt.Sprintf(
-		`for i in $(seq %d); do curl -s -m 2 --noproxy '*' %s; failed=$?; printf '\036'; [ $failed = 0 ] || break; done`,
+		`for i in $(seq %d); do curl -sS -m 2 --noproxy '*' %s; failed=$?; printf '\036'; [ $failed = 0 ] || break; done`,
 		times, url)
 	if from == "lan" {
 		return script

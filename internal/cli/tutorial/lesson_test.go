@@ -237,3 +237,25 @@ func TestResume(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestsTimeOutWithTheirCauseAndDeletionsCanBeRepeated(t *testing.T) {
+	lessons, err := Lessons(English)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var commands []Command
+	for _, l := range lessons {
+		for _, s := range l.Steps {
+			commands = append(commands, s.Commands...)
+		}
+	}
+	for _, c := range commands {
+		if strings.Contains(c.Line, "curl ") && !regexp.MustCompile(`curl -sS\w* -m \d `).MatchString(c.Line) {
+			t.Errorf("%s: curl needs -sS and -m", c.Line)
+		}
+		if strings.Contains(c.Line, " delete ") && !strings.Contains(c.Line, "--ignore-not-found") {
+			t.Errorf("%s: it fails when the step is repeated", c.Line)
+		}
+	}
+}

@@ -22,7 +22,7 @@ func (g *Guide) look(ctx context.Context, s tutorial.Step) (*finding, error) {
 		if err != nil {
 			return nil, err
 		}
-		answer, err := g.Host.Ask(ctx, check.Ask(g.Lesson.Name))
+		answer, err := ask(ctx, g.Host, check.Ask(g.Lesson.Name))
 		if err != nil {
 			return nil, err
 		}

@@ -56,8 +56,8 @@ type Guide struct {
 // ErrLeft means that the learner has left the lesson before its end.
 var ErrLeft = errors.New("left the lesson")
 
-// ErrNotAsExpected means that the cluster did not meet a condition, in a Guide that does not ask. The difference has
-// been printed.
+// ErrNotAsExpected means that the cluster did not meet a condition in a Guide that does not ask, or that a command
+// has timed out. The cause has been printed.
 var ErrNotAsExpected = errors.New("not as expected")
 
 // The time limits for the conditions of a step. Pods may have to pull images first.
@@ -153,27 +153,6 @@ func (g *Guide) show(c tutorial.Command) {
 	}
 }
 
-// run shows and runs the commands of a step, one after the other.
-func (g *Guide) run(ctx context.Context, s tutorial.Step) error {
-	for _, c := range s.Commands {
-		// A command may need a value that an earlier command has created.
-		if err := g.learn(ctx, c.Line, false); err != nil {
-			return err
-		}
-		c.Line = tutorial.Fill(c.Line, g.values)
-		fmt.Fprintln(g.Out, g.Paint(Command, "$ "+strings.ReplaceAll(c.Line, "\n", "\n> ")))
-		code, err := g.Host.Run(ctx, c.Line)
-		switch {
-		case err != nil:
-			return err
-		case code != 0 && !c.Fails:
-			g.say("%s", "%s", g.Paint(Bad, g.Lang.Say("(exit code %d)", "(終了コード %d で終わりました)", code)))
-		}
-		fmt.Fprintln(g.Out)
-	}
-	return nil
-}
-
 // outcome prints the result of a step, with an explanation.
 func (g *Guide) outcome(ctx context.Context, at int) error {
 	s := g.Lesson.Steps[at]
@@ -194,7 +173,7 @@ func (g *Guide) learn(ctx context.Context, text string, anew bool) error {
 		if g.values[v.Name] != "" && !anew {
 			continue
 		}
-		a, err := g.Host.Ask(ctx, tutorial.Fill(v.Command, g.values))
+		a, err := ask(ctx, g.Host, tutorial.Fill(v.Command, g.values))
 		if err != nil {
 			return err
 		}

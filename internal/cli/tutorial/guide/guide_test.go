@@ -36,7 +36,8 @@ $ see thing
 // fakeHost is a cluster with one object, the thing, and a namespace that stores the last finished step.
 type fakeHost struct {
 	thing     bool
-	broken    bool // `make thing` has no effect
+	broken    bool   // `make thing` has no effect
+	hanging   string // this command never ends
 	label     string
 	step      string
 	ran       []string
@@ -45,16 +46,23 @@ type fakeHost struct {
 	keysAsked int
 }
 
-func (h *fakeHost) Run(_ context.Context, line string) (int, error) {
+func (h *fakeHost) Run(ctx context.Context, line string) (int, error) {
 	h.ran = append(h.ran, line)
+	if line == h.hanging {
+		<-ctx.Done()
+		return 0, ctx.Err()
+	}
 	if line == "make thing" && !h.broken {
 		h.thing = true
 	}
 	return 0, nil
 }
 
-func (h *fakeHost) Ask(_ context.Context, line string) (tutorial.Answer, error) {
+func (h *fakeHost) Ask(ctx context.Context, line string) (tutorial.Answer, error) {
 	switch {
+	case line == h.hanging:
+		<-ctx.Done()
+		return tutorial.Answer{}, ctx.Err()
 	case strings.Contains(line, "get namespace") && h.label != "":
 		return tutorial.Answer{Out: h.label + " " + h.step + " Active"}, nil
 	case strings.Contains(line, "get namespace"):
@@ -136,6 +144,27 @@ func TestWhatIsNotAsExpectedIsTold(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	wantIn(t, out, "✗", "wanted", "`is thing` prints there", "found", "it prints nothing", "try", "make it by hand")
+}
+
+func TestACommandThatHangsIsStoppedAndItsStepCanBeRepeated(t *testing.T) {
+	h := &fakeHost{hanging: "make thing"}
+	out, err := walk(t, h, false)
+	if !errors.Is(err, ErrNotAsExpected) || h.step != "" {
+		t.Errorf("ended after step %q: %v", h.step, err)
+	}
+	wantIn(t, out, "$ make thing", "stopped after 5m", "it prints nothing", "make it by hand")
+
+	h.hanging = ""
+	if _, err := walk(t, h, false); err != nil || h.step != "see" {
+		t.Errorf("the second attempt ended after step %q: %v", h.step, err)
+	}
+}
+
+func TestACheckThatHangsIsAnError(t *testing.T) {
+	_, err := walk(t, &fakeHost{hanging: "is thing"}, false)
+	if err == nil || !strings.Contains(err.Error(), "`is thing`: no result after 5m") {
+		t.Errorf("got %v", err)
+	}
 }
 
 func TestAPersonMayTypeElsewhere(t *testing.T) {

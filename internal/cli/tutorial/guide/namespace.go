@@ -38,7 +38,7 @@ func Begun(ctx context.Context, host Host, lesson string) (begun bool, step stri
 }
 
 func kubectl(ctx context.Context, host Host, args ...string) (string, error) {
-	a, err := host.Ask(ctx, tutorial.Quote(append([]string{"kubectl"}, args...)...))
+	a, err := ask(ctx, host, tutorial.Quote(append([]string{"kubectl"}, args...)...))
 	if err == nil && a.Code != 0 {
 		err = fmt.Errorf("kubectl %s: %s", args[0], strings.TrimSpace(a.Err))
 	}
@@ -98,7 +98,7 @@ func Clean(ctx context.Context, host Host, lesson tutorial.Lesson, nodes []tutor
 		return err
 	}
 	for _, line := range lesson.Clean {
-		if _, err := host.Ask(ctx, tutorial.Fill(line, tutorial.NodeValues(nodes))); err != nil {
+		if _, err := ask(ctx, host, tutorial.Fill(line, tutorial.NodeValues(nodes))); err != nil {
 			return err
 		}
 	}

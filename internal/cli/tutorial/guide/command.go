@@ -1,0 +1,110 @@
+package guide
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"minato/internal/cli/tutorial"
+)
+
+// commandTimeout ends any command that hangs. It is long, because some commands wait for an image to be pulled. Requests
+// have a short timeout of their own, in the lessons.
+const commandTimeout = 5 * time.Minute
+
+// errTimeout means that a command has not ended within commandTimeout.
+var errTimeout = fmt.Errorf("no result after %v", commandTimeout)
+
+// ask is Host.Ask with a timeout.
+func ask(ctx context.Context, host Host, command string) (tutorial.Answer, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errTimeout)
+	defer cancel()
+
+	answer, err := host.Ask(ctx, command)
+	if err != nil && errors.Is(context.Cause(ctx), errTimeout) {
+		return answer, fmt.Errorf("run `%s`: %w; check the cluster with `minato status`", command, errTimeout)
+	}
+	return answer, err
+}
+
+// run shows and runs the commands of a step, one after the other.
+func (g *Guide) run(ctx context.Context, s tutorial.Step) error {
+	for _, c := range s.Commands {
+		// A command may need a value that an earlier command has created.
+		if err := g.learn(ctx, c.Line, false); err != nil {
+			return err
+		}
+		line, err := g.repeatable(ctx, tutorial.Fill(c.Line, g.values))
+		if err != nil {
+			return err
+		}
+
+		fmt.Fprintln(g.Out, g.Paint(Command, "$ "+strings.ReplaceAll(line, "\n", "\n> ")))
+		code, err := g.runWithTimeout(ctx, line)
+		switch {
+		case errors.Is(err, errTimeout):
+			return g.reportTimeout(ctx, s)
+		case err != nil:
+			return err
+		case code != 0 && !c.Fails:
+			g.say("%s", "%s", g.Paint(Bad, g.Lang.Say("(exit code %d)", "(終了コード %d で終わりました)", code)))
+		}
+		fmt.Fprintln(g.Out)
+	}
+	return nil
+}
+
+func (g *Guide) runWithTimeout(ctx context.Context, line string) (int, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errTimeout)
+	defer cancel()
+
+	code, err := g.Host.Run(ctx, line)
+	if err != nil && ctx.Err() != nil {
+		return 0, context.Cause(ctx)
+	}
+	return code, err
+}
+
+// reportTimeout ends the lesson, because the step's other commands have not run. The step's conditions name the cause,
+// such as a pod that cannot pull its image.
+func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
+	g.say("The command was stopped after %v.", "コマンドが %v たっても終わらないので、止めました。", commandTimeout)
+
+	cause, err := g.look(ctx, s)
+	if err != nil {
+		return err
+	}
+	if cause != nil {
+		g.tell(*cause)
+	}
+	return ErrNotAsExpected
+}
+
+// creatingCommand matches the commands that fail if their object exists.
+var creatingCommand = regexp.MustCompile(`^(kubectl -n \S+) (?:create|expose) `)
+
+// repeatable returns a command that replaces its object, if an earlier attempt at the step has created that already.
+// Otherwise it returns the command as it is, which is easier to read.
+func (g *Guide) repeatable(ctx context.Context, line string) (string, error) {
+	match := creatingCommand.FindStringSubmatch(line)
+	if match == nil {
+		return line, nil
+	}
+
+	// The words after -- are the container's command.
+	flags, arguments, hasArguments := strings.Cut(line, " -- ")
+	manifest := flags + " --dry-run=client -o yaml"
+	if hasArguments {
+		manifest += " -- " + arguments
+	}
+
+	kubectl := match[1]
+	existing, err := ask(ctx, g.Host, manifest+" | "+kubectl+" get -f -")
+	if err != nil || existing.Code != 0 {
+		return line, err
+	}
+	return manifest + " |\n  " + kubectl + " replace -f -", nil
+}
