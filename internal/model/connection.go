@@ -5,9 +5,6 @@ import (
 	"time"
 )
 
-// DrainAnnotation of a Service limits how long connections stay with a backend that gets no new ones.
-const DrainAnnotation = "minato.io/drain-timeout"
-
 // BackendKey identifies a backend within its Service.
 type BackendKey struct {
 	Backend  netip.AddrPort

@@ -2,10 +2,6 @@ package model
 
 import "slices"
 
-// DirectAnnotation of a LoadBalancer Service asks for direct server return: the node that announces its address spreads
-// the TCP connections over the nodes with endpoints, which reply directly.
-const DirectAnnotation = "minato.io/direct-server-return"
-
 // maxDirectPorts bounds the time for which one Service delays others, because each port has its own buckets.
 const maxDirectPorts = 64
 

@@ -47,7 +47,7 @@ func statusAuthor(o *corev1.Service) model.StatusAuthor {
 		return model.ByMetalLB
 	case slices.Contains(o.Finalizers, CloudFinalizer):
 		return model.ByCloud
-	case !managed && annotation(o, "ip-allocated-from-pool") != "": // it stays when another program follows MetalLB
+	case !managed && metalLBAnnotation(o, "ip-allocated-from-pool") != "": // it stays when another program follows MetalLB
 		return model.ByMetalLB
 	}
 	return model.ByUnknown

@@ -232,7 +232,7 @@ func FuzzCertificates(f *testing.F) {
 // balancers are Services with the annotations of MetalLB.
 func balancers(c *choices) (all []fields) {
 	for i := range c.below(4) {
-		annotations := map[string]string{source.LastAddressAnnotation: c.text("bool")}
+		annotations := map[string]string{model.LastAddressAnnotation: c.text("bool")}
 		for range c.below(3) {
 			name := pick(c, [2]string{"address-pool", "word"}, [2]string{"allow-shared-ip", "word"},
 				[2]string{"loadBalancerIPs", "ip"}, [2]string{"loadBalancerIPs", "cidrs"})

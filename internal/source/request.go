@@ -10,12 +10,13 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
+	"minato/internal/source/annotation"
 )
 
 // annotationPrefixes are those of MetalLB's annotations: the present one, and the one before it.
 var annotationPrefixes = []string{"metallb.io/", "metallb.universe.tf/"}
 
-func annotation(o *corev1.Service, name string) string {
+func metalLBAnnotation(o *corev1.Service, name string) string {
 	for _, prefix := range annotationPrefixes {
 		if v, ok := o.Annotations[prefix+name]; ok {
 			return strings.TrimSpace(v)
@@ -24,26 +25,18 @@ func annotation(o *corev1.Service, name string) string {
 	return ""
 }
 
-// LastAddressAnnotation is "true" on a Service that wants the last free address of a pool. People request the first
-// ones by loadBalancerIP, so a Service that minato creates itself must not use them up.
-const LastAddressAnnotation = "minato.io/prefer-last-address"
-
-// LastResortAnnotation is "true" on the Services in front of minato's proxies; see model.AddressRequest. A drain can
-// leave all proxies on excluded nodes, and Kubernetes moves no pod back.
-const LastResortAnnotation = "minato.io/excluded-nodes-as-last-resort"
-
 // addressRequest reads which load balancer address a Service asks for.
-func addressRequest(o *corev1.Service, w *model.Warnings) model.AddressRequest {
+func addressRequest(o *corev1.Service, own annotation.Values, w *model.Warnings) model.AddressRequest {
 	if o.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return model.AddressRequest{}
 	}
 	r := model.AddressRequest{
-		Pool: annotation(o, "address-pool"), Sharing: annotation(o, "allow-shared-ip"),
-		Last: o.Annotations[LastAddressAnnotation] == "true", Class: ptr.Deref(o.Spec.LoadBalancerClass, ""),
+		Pool: metalLBAnnotation(o, "address-pool"), Sharing: metalLBAnnotation(o, "allow-shared-ip"),
+		Last: own.Enabled(model.LastAddressAnnotation), Class: ptr.Deref(o.Spec.LoadBalancerClass, ""),
 		Labels: o.Labels, Unread: unreadAnnotations(o), Author: statusAuthor(o),
-		LastResort: o.Annotations[LastResortAnnotation] == "true",
+		LastResort: own.Enabled(model.LastResortAnnotation),
 	}
-	r.Addrs, r.Problem = askedAddrs(o.Spec.LoadBalancerIP, annotation(o, "loadBalancerIPs"))
+	r.Addrs, r.Problem = askedAddrs(o.Spec.LoadBalancerIP, metalLBAnnotation(o, "loadBalancerIPs"))
 	if r.Problem != "" {
 		w.Addf("%s", r.Problem)
 	}
@@ -66,7 +59,7 @@ var foreignAnnotations = [][2]string{
 func unreadAnnotations(o *corev1.Service) model.Findings {
 	var w model.Warnings
 	for _, a := range foreignAnnotations {
-		if value := strings.TrimSpace(o.Annotations[a[0]]); value != "" && value != annotation(o, a[1]) {
+		if value := strings.TrimSpace(o.Annotations[a[0]]); value != "" && value != metalLBAnnotation(o, a[1]) {
 			w.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s", a[0],
 				annotationPrefixes[0], a[1]))
 		}

@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
+	"minato/internal/source/annotation"
 )
 
 // labelProxyName leaves a Service to another proxy (KEP-2447).
@@ -62,7 +63,8 @@ func Service(o *corev1.Service) *ServiceObject {
 	policies(s, spec)
 	s.SessionAffinity = affinity(spec)
 	s.SourceRanges = sourceRanges(spec.LoadBalancerSourceRanges, &w)
-	s.LoadBalancer = addressRequest(o, &w)
+	own, ignored := annotation.Read("Service", o.Annotations)
+	s.LoadBalancer = addressRequest(o, own, &w)
 	if o.Labels[model.ManagedByLabel] == model.GatewayManager { // the leader also compares those of a ClusterIP
 		s.LoadBalancer.Labels = o.Labels
 	}
@@ -71,7 +73,9 @@ func Service(o *corev1.Service) *ServiceObject {
 	if s.Proxied = len(s.ClusterIPs) > 0 && !other; s.Proxied {
 		s.Frontends = frontends(s, balancers, externalIPs(s, spec.ExternalIPs, &w))
 	}
-	s.DrainTimeout, s.DirectReturn = drainTimeout(s, o.Annotations, &w), directReturn(s, o.Annotations, &w)
+	w.Add(ignored...)
+	s.DrainTimeout = drainTimeout(s, own, &w)
+	s.DirectReturn = directReturn(s, own, &w)
 	s.Findings = w.All()
 	return out
 }

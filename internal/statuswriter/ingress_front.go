@@ -13,7 +13,6 @@ import (
 
 	"minato/internal/model"
 	routes "minato/internal/route"
-	"minato/internal/source"
 	"minato/internal/statuswriter/front"
 )
 
@@ -52,7 +51,7 @@ func (f ingressFront) initial() *corev1.Service {
 		ObjectMeta: metav1.ObjectMeta{
 			Name: f.name.Name, Namespace: f.name.Namespace,
 			Labels:      map[string]string{managedBy: frontManager},
-			Annotations: map[string]string{source.LastAddressAnnotation: "true"},
+			Annotations: map[string]string{model.LastAddressAnnotation: "true"},
 		},
 		Spec: corev1.ServiceSpec{
 			Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,

@@ -125,7 +125,7 @@ func (f *files) finish(r *check.Report) {
 			}
 		}
 	}
-	r.IgnoreAnnotated(func(o model.ObjectRef) string { return f.set.Annotations(o)[check.IgnoreAnnotation] })
+	r.IgnoreAnnotated(func(o model.ObjectRef) string { return f.set.Annotations(o)[model.IgnoreAnnotation] })
 	restore := f.set.Unknown.Restore
 	restoreAll := func(texts []string) {
 		for i, text := range texts {

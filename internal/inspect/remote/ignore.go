@@ -11,8 +11,8 @@ import (
 
 // IgnoreAnnotated sets aside the findings of a namespace that the objects of the cluster accept.
 func (c *Cluster) IgnoreAnnotated(ctx context.Context, r *check.Report, namespace string) {
-	annotation := kube.Annotation(ctx, c.inventory.Pods.Client, namespace, check.IgnoreAnnotation)
+	annotation := kube.Annotation(ctx, c.inventory.Pods.Client, namespace, model.IgnoreAnnotation)
 	r.IgnoreAnnotated(func(o model.ObjectRef) string {
-		return cmp.Or(annotation(o), c.vendors.Annotation(o, check.IgnoreAnnotation))
+		return cmp.Or(annotation(o), c.vendors.Annotation(o, model.IgnoreAnnotation))
 	})
 }

@@ -51,7 +51,7 @@ func (c control) check(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if err != nil {
 		return 0, err
 	}
-	r.IgnoreAnnotated(kube.Annotation(ctx, c.Pods(ctx).Client, q.Namespace, check.IgnoreAnnotation))
+	r.IgnoreAnnotated(kube.Annotation(ctx, c.Pods(ctx).Client, q.Namespace, model.IgnoreAnnotation))
 	if q.Output != controlsocket.Text {
 		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
 	}

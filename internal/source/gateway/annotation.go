@@ -12,6 +12,7 @@ import (
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
+	"minato/internal/source/annotation"
 )
 
 // annotations lists those of a route that have no effect. Kong has annotations where others have filters.
@@ -24,14 +25,12 @@ func (r *ruleReader) annotations(all map[string]string) {
 	slices.Sort(r.ignored)
 }
 
-// ServeAnyway is the annotation by which an owner does without the protection that minato cannot give.
-const ServeAnyway = "minato.io/serve-unprotected"
-
-// annotated has what the annotations of an object say about protection.
+// annotated has what the annotations of an object say about protection, and what is wrong with them.
 type annotated struct {
 	protecting []string // each as "the annotation NAME"
 	anyway     bool
-	ranges     string // of the clients of a Gateway
+	ranges     string   // of the clients of a Gateway
+	mistakes   []string // in minato's own annotations
 }
 
 // likeRanges matches the names that people write for the annotation with source ranges, such as one without ".beta".
@@ -42,7 +41,15 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 	own := u.GetAnnotations()
 	forService, _, _ := unstructured.NestedStringMap(u.Object, "spec", "infrastructure", "annotations")
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	a := annotated{anyway: own[ServeAnyway] == "true", ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges]))}
+	values, ignored := annotation.Read(u.GetKind(), own)
+	a := annotated{
+		anyway: values.Enabled(model.ServeUnprotectedAnnotation),
+		ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges])),
+	}
+	for _, finding := range ignored {
+		a.mistakes = append(a.mistakes, finding.String())
+	}
+
 	for _, all := range []map[string]string{own, forService} {
 		for key, value := range all {
 			if key != ranges && likeRanges.MatchString(key) && u.GetKind() == model.KindGateway &&
@@ -53,7 +60,9 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 			}
 		}
 	}
-	if slices.Sort(a.protecting); len(a.protecting) == 0 && !a.anyway && a.ranges == "" {
+	slices.Sort(a.protecting)
+
+	if len(a.protecting)+len(a.mistakes) == 0 && !a.anyway && a.ranges == "" {
 		return nil
 	}
 	return &a

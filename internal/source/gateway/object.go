@@ -159,7 +159,11 @@ func (s *spec) accepted(ignored ...string) model.Condition {
 	if s.Unknown != "" {
 		ignored = append(slices.Clip(ignored), s.Unknown)
 	}
-	return s.condition(model.Accepted, true, model.Accepted, "accepted by minato"+withoutEffect(ignored))
+	message := "accepted by minato" + withoutEffect(ignored)
+	if s.annotated != nil && len(s.annotated.mistakes) > 0 {
+		message += "; " + strings.Join(s.annotated.mistakes, "; ")
+	}
+	return s.condition(model.Accepted, true, model.Accepted, message)
 }
 
 // withoutEffect returns the end of a message that names settings; empty if there are none.

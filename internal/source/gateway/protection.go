@@ -124,7 +124,7 @@ func (p *protection) closes(section string) *problem {
 		return nil
 	}
 	return problemf(v1.RouteReasonUnsupportedValue, "it is closed, because minato cannot enforce %s; remove that, or "+
-		"give %s the annotation %s=true to do without it", strings.Join(titles, " and "), p.owner.Ref, ServeAnyway)
+		"give %s the annotation %s=true to do without it", strings.Join(titles, " and "), p.owner.Ref, model.ServeUnprotectedAnnotation)
 }
 
 // ignored lists what the owner does without.

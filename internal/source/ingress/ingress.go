@@ -20,6 +20,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
+	"minato/internal/source/annotation"
 	"minato/internal/source/nginx"
 	"minato/internal/text/plural"
 )
@@ -59,6 +60,8 @@ func Read(o *networkingv1.Ingress) *model.Ingress {
 			out.Hostnames = append(out.Hostnames, in.Hostname)
 		}
 	}
+	_, ignored := annotation.Read("Ingress", o.Annotations)
+	w.Add(ignored...)
 	out.Written = &model.WrittenIngress{Annotations: maps.Clone(o.Annotations), Rules: out.Rules, TLS: out.TLS,
 		Findings: w.All()}
 	delete(out.Written.Annotations, corev1.LastAppliedConfigAnnotation)

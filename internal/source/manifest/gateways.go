@@ -123,7 +123,7 @@ func (s *Set) reportPolicy(o *object) {
 		u.SetNamespace(cmp.Or(o.namespace, s.namespace))
 		effect = "it has no effect"
 		if read, err := source.ReadGateway(u); err == nil && read.Protects() {
-			effect = "whatever it protects is closed, or open with the annotation " + gateway.ServeAnyway
+			effect = "whatever it protects is closed, or open with the annotation " + model.ServeUnprotectedAnnotation
 			s.Objects = append(s.Objects, u)
 		}
 	}

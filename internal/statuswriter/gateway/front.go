@@ -226,7 +226,7 @@ func ownedBy(g *model.Gateway) []metav1.OwnerReference {
 // shapeFront sets the fields of a Service that follow from its Gateway, and leaves all others as they are.
 func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort) {
 	labels := map[string]string{}
-	annotations := map[string]string{source.LastAddressAnnotation: "true", source.LastResortAnnotation: "true"}
+	annotations := map[string]string{model.LastAddressAnnotation: "true", model.LastResortAnnotation: "true"}
 	maps.Copy(labels, g.Labels)
 	maps.Copy(annotations, g.Annotations)
 	if len(g.Addresses) > 0 {

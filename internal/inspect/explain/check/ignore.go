@@ -10,11 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// IgnoreAnnotation lists the codes of the findings that the owners of an object accept.
-const IgnoreAnnotation = "minato.io/ignore"
-
-// IgnoreAnnotated sets aside the findings whose objects accept them. annotation returns an object's IgnoreAnnotation.
-// The pod and the ConfigMap of a call can accept its finding too.
+// IgnoreAnnotated sets aside the findings whose objects accept them. annotation returns an object's
+// model.IgnoreAnnotation. The pod and the ConfigMap of a call can accept its finding too.
 func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 	r.ignore(func(f Finding) bool {
 		written := annotation(f.Object())

@@ -1,0 +1,147 @@
+// Package annotation reads the annotations below minato.io that users set. One table has their keys, their types and
+// the kinds of objects that they belong on. So all of them accept the same spellings, and report the same mistakes.
+package annotation
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/text/typo"
+)
+
+const domain = "minato.io"
+
+// valueType is the syntax of an annotation's value.
+type valueType int
+
+const (
+	textType valueType = iota
+	boolType
+	durationType
+)
+
+// definition is a row of the table.
+type definition struct {
+	key       string
+	valueType valueType
+	on        placement
+}
+
+// placement says where an annotation has an effect.
+type placement struct {
+	kinds  []string // nil: all
+	advice string   // for an annotation on another kind
+}
+
+var (
+	onAnyObject = placement{}
+	onService   = placement{
+		kinds:  []string{"Service"},
+		advice: "put it on a Service, or into a Gateway's spec.infrastructure.annotations",
+	}
+	onGatewayAPI = placement{
+		kinds: []string{model.KindGateway, model.KindListenerSet, model.KindHTTPRoute, model.KindGRPCRoute,
+			model.KindTLSRoute, model.KindTCPRoute, model.KindUDPRoute},
+		advice: "put it on a route, a Gateway or a ListenerSet",
+	}
+)
+
+var table = []definition{
+	{model.DrainAnnotation, durationType, onService},
+	{model.DirectAnnotation, boolType, onService},
+	{model.LastAddressAnnotation, boolType, onService},
+	{model.LastResortAnnotation, boolType, onService},
+	{model.ServeUnprotectedAnnotation, boolType, onGatewayAPI},
+	{model.IgnoreAnnotation, textType, onAnyObject},
+}
+
+// Values are the valid annotations of one object.
+type Values struct {
+	enabled   map[string]bool
+	durations map[string]time.Duration
+}
+
+// Enabled reports whether a boolean annotation is true.
+func (v Values) Enabled(key string) bool { return v.enabled[key] }
+
+// Duration returns the value of an annotation with a duration, and whether it is set.
+func (v Values) Duration(key string) (time.Duration, bool) {
+	duration, ok := v.durations[key]
+	return duration, ok
+}
+
+// Read returns the valid annotations of an object of a kind. It reports those with a misspelled key, with an invalid
+// value, or on the wrong kind. Other unknown keys may be internal, or belong to a later release.
+func Read(kind string, annotations map[string]string) (values Values, ignored []model.Finding) {
+	for key, text := range annotations {
+		if !mayBeOurs(key) {
+			continue
+		}
+		if why := values.add(kind, key, strings.TrimSpace(text)); why.Text != "" {
+			ignored = append(ignored, Ignored(key, why))
+		}
+	}
+
+	slices.SortFunc(ignored, func(a, b model.Finding) int { return cmp.Compare(a.Text, b.Text) })
+	return values, ignored
+}
+
+// Ignored returns the finding that an annotation has no effect. why has the reason.
+func Ignored(key string, why model.Finding) model.Finding {
+	why.Text = "annotation " + key + " is ignored: " + why.Text
+	return why.CausedBy(model.KindAnnotation, model.ObjectName{Name: key})
+}
+
+// mayBeOurs spares the annotations of other tools the search for typos.
+func mayBeOurs(key string) bool {
+	prefix, _, _ := strings.Cut(key, "/")
+	return strings.HasPrefix(key, "minato") || typo.Similar(prefix, domain)
+}
+
+// add stores one annotation, or returns why it cannot be used.
+func (v *Values) add(kind, key, text string) model.Finding {
+	for _, known := range table {
+		switch {
+		case typo.Similar(key, known.key):
+			return model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", known.key)
+		case key != known.key:
+			continue
+		case known.on.kinds != nil && !slices.Contains(known.on.kinds, kind):
+			return model.SettingIgnored.With("it has no effect on this "+kind, known.on.advice)
+		}
+		return v.parse(known, text)
+	}
+	return model.Finding{}
+}
+
+func (v *Values) parse(known definition, text string) model.Finding {
+	switch known.valueType {
+	case boolType:
+		enabled, err := strconv.ParseBool(text)
+		if err != nil {
+			return model.ValueInvalid.Findingf("%.40q is not a boolean", text).Fixf(`write "true" or "false"`)
+		}
+		store(&v.enabled, known.key, enabled)
+
+	case durationType:
+		duration, err := time.ParseDuration(text)
+		if err != nil || duration < 0 {
+			return model.ValueInvalid.Findingf("%.40q is not a duration of zero or more", text).
+				Fixf("write a number with a unit (ms, s, m or h), such as 0s or 5m")
+		}
+		store(&v.durations, known.key, duration)
+	}
+	return model.Finding{}
+}
+
+// store creates the map on demand, because most objects have none of these annotations.
+func store[T bool | time.Duration](values *map[string]T, key string, value T) {
+	if *values == nil {
+		*values = map[string]T{}
+	}
+	(*values)[key] = value
+}
