@@ -26,6 +26,8 @@ func (b blobs) has(h v1.Hash) bool {
 	return err == nil
 }
 
+var errWrongDigest = errors.New("the archive is damaged")
+
 // put stores the content of r, which must have the digest h. It does not read r if the blob is whole.
 func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
 	if h.Algorithm != "sha256" || strings.ContainsRune(h.Hex, filepath.Separator) {
@@ -50,7 +52,7 @@ func (b blobs) put(ctx context.Context, h v1.Hash, r io.Reader) error {
 		return err
 	}
 	if got != h {
-		return fmt.Errorf("blob %s: the archive is damaged, its digest is %s", h, got)
+		return fmt.Errorf("blob %s: %w, its digest is %s", h, errWrongDigest, got)
 	}
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err

@@ -82,7 +82,9 @@ func Open(dir string, log *slog.Logger) (*Store, error) {
 }
 
 // CreateTemp returns a new file, which the caller removes. If the process ends before that, Open removes it.
-func (s *Store) CreateTemp() (*os.File, error) { return os.CreateTemp(string(s.pushed), "temporary-") }
+func (s *Store) CreateTemp() (*os.File, error) {
+	return os.CreateTemp(string(s.pushed), temporaryPrefix)
+}
 
 // List returns the images of the store, sorted by reference.
 func (s *Store) List() ([]Image, error) {

@@ -2,11 +2,11 @@ package images
 
 import (
 	"crypto/subtle"
+	"fmt"
 	"net/http"
-	"path"
-	"strings"
+	"time"
 
-	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
 // Mirror serves the store as a read-only OCI registry (OCI distribution-spec, pull). It is meant to be the first mirror
@@ -19,40 +19,51 @@ func (s *Store) Mirror(authorization string) http.Handler {
 			http.Error(w, "only containerd may read the images", http.StatusForbidden)
 			return
 		}
-		s.pull(w, r, r.URL.Query().Get("ns"))
+		if err := s.pull(w, r, r.URL.Query().Get("ns")); err != nil {
+			s.writeError(w, r, err)
+		}
 	})
 }
 
-// pull answers requests for /v2/, /v2/REPOSITORY/manifests/REFERENCE and /v2/REPOSITORY/blobs/DIGEST of a registry.
-func (s *Store) pull(w http.ResponseWriter, r *http.Request, registry string) {
-	name := strings.TrimPrefix(r.URL.Path, "/v2/")
-	if name == "" {
+// pull answers the requests for a registry's version, manifests and blobs.
+func (s *Store) pull(w http.ResponseWriter, r *http.Request, registry string) error {
+	w.Header().Set("Docker-Distribution-API-Version", "registry/2.0")
+	if r.URL.Path == "/v2/" {
 		w.Write([]byte("{}"))
-		return
+		return nil
 	}
-	dir, reference := path.Dir(name), path.Base(name)
-	d := &v1.Descriptor{MediaType: "application/octet-stream"}
-	var err error
-	switch path.Base(dir) {
-	case "manifests":
-		d, err = s.find(registry+"/"+path.Dir(dir), reference)
-	case "blobs":
-		if d.Digest, err = v1.NewHash(reference); err != nil {
-			d, err = nil, nil
-		}
-	default:
-		d = nil
+
+	t := parseTarget(r.URL.Path)
+	switch t.resource {
+	case resourceBlob:
+		return s.serveBlob(w, r, t.reference, "application/octet-stream")
+	case resourceManifest:
+		return s.serveManifest(w, r, registry, t)
 	}
-	switch {
-	case err != nil:
-		s.log.Error("serving a loaded image failed", "path", r.URL.Path, "error", err)
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-	case d == nil || d.Digest.Algorithm != "sha256":
-		http.NotFound(w, r)
-	default:
-		w.Header().Set("Content-Type", string(d.MediaType))
-		w.Header().Set("Docker-Content-Digest", d.Digest.String())
-		w.Header().Set("Etag", `"`+d.Digest.String()+`"`)
-		http.ServeFile(w, r, s.blobs.path(d.Digest))
+	return fmt.Errorf("%w: %s", errPathUnknown, r.URL.Path)
+}
+
+func (s *Store) serveManifest(w http.ResponseWriter, r *http.Request, registry string, t target) error {
+	manifest, err := s.find(registry+"/"+t.repository, t.reference)
+	if err != nil {
+		return err
 	}
+	if manifest == nil {
+		return fmt.Errorf("%w: %s has no %s", errManifestUnknown, t.repository, t.reference)
+	}
+	return s.serveBlob(w, r, manifest.Digest.String(), manifest.MediaType)
+}
+
+func (s *Store) serveBlob(w http.ResponseWriter, r *http.Request, digest string, mediaType types.MediaType) error {
+	f, err := s.openBlob(digest)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+
+	w.Header().Set("Content-Type", string(mediaType))
+	w.Header().Set("Docker-Content-Digest", digest)
+	w.Header().Set("Etag", `"`+digest+`"`)
+	http.ServeContent(w, r, "", time.Time{}, f)
+	return nil
 }

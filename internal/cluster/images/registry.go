@@ -2,19 +2,15 @@ package images
 
 import (
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"net/url"
-	"os"
-	"path"
-	"path/filepath"
+	"strconv"
 	"strings"
 
-	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
@@ -41,164 +37,165 @@ func (g *Registry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
-	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		g.Store.pull(w, r, g.Host)
-		return
-	}
-	if err := g.push(w, r); err != nil {
-		status := http.StatusInternalServerError
-		if errors.Is(err, errBadPush) {
-			status = http.StatusBadRequest
-		}
-		http.Error(w, err.Error(), status)
+	if err := g.route(w, r); err != nil {
+		g.Store.writeError(w, r, err)
 	}
 }
 
-// errBadPush marks the errors of a push that are the client's.
-var errBadPush = errors.New("push refused")
-
-// push handles POST NAME/blobs/uploads/, PATCH and PUT NAME/blobs/uploads/ID, and PUT NAME/manifests/REFERENCE.
-func (g *Registry) push(w http.ResponseWriter, r *http.Request) error {
-	dir, last := path.Split(strings.TrimPrefix(r.URL.Path, "/v2/"))
-	repository, isUpload := strings.CutSuffix(dir, "/blobs/uploads/")
+func (g *Registry) route(w http.ResponseWriter, r *http.Request) error {
+	t := parseTarget(r.URL.Path)
 	switch {
-	case isUpload && last == "" && r.Method == http.MethodPost:
-		id, err := g.Store.newUpload()
-		if err != nil {
-			return err
-		}
-		return g.receive(w, r, repository, id)
-	case isUpload && (r.Method == http.MethodPatch || r.Method == http.MethodPut):
-		return g.receive(w, r, repository, last)
-	case path.Base(dir) == "manifests" && r.Method == http.MethodPut:
-		return g.receiveManifest(w, r, path.Dir(path.Clean(dir)), last)
+	case t.resource == resourceUpload && t.reference == "" && r.Method == http.MethodPost:
+		return g.startUpload(w, r, t)
+	case t.resource == resourceUpload:
+		return g.continueUpload(w, r, t)
+	case t.resource == resourceManifest && r.Method == http.MethodPut:
+		return g.receiveManifest(w, r, t)
+	case t.resource == resourceTags && t.reference == "list" && r.Method == http.MethodGet:
+		return g.serveTags(w, r, t)
+	case r.Method == http.MethodGet || r.Method == http.MethodHead:
+		return g.Store.pull(w, r, g.Host)
 	}
-	return fmt.Errorf("%w: this registry does not support %s %s", errBadPush, r.Method, r.URL.Path)
+	return fmt.Errorf("%w: %s %s", errUnsupported, r.Method, r.URL.Path)
 }
 
-// receive adds the body of a request to an upload. If the request names a digest, the upload becomes a blob.
-func (g *Registry) receive(w http.ResponseWriter, r *http.Request, repository, id string) error {
-	size, err := g.Store.appendUpload(id, r.Body)
+// startUpload begins an upload, unless the client asks to mount a blob that exists. All repositories share their blobs.
+func (g *Registry) startUpload(w http.ResponseWriter, r *http.Request, t target) (err error) {
+	mount := r.URL.Query().Get("mount")
+	if blob, err := g.Store.openBlob(mount); err == nil {
+		blob.Close()
+		writeBlobCreated(w, t, mount)
+		return nil
+	}
+
+	if t.reference, err = g.Store.newUpload(); err != nil {
+		return err
+	}
+	return g.receiveChunk(w, r, t)
+}
+
+func (g *Registry) continueUpload(w http.ResponseWriter, r *http.Request, t target) error {
+	_, size, err := g.Store.findUpload(t.reference)
 	if err != nil {
 		return err
 	}
-	if digest := r.URL.Query().Get("digest"); digest != "" {
-		h, err := v1.NewHash(digest)
-		if err == nil {
-			err = g.Store.finishUpload(r.Context(), id, h)
+
+	switch r.Method {
+	case http.MethodGet:
+		setUploadHeaders(w, t, size)
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+
+	case http.MethodDelete:
+		if err := g.Store.cancelUpload(t.reference); err != nil {
+			return err
 		}
-		if err != nil {
-			return fmt.Errorf("%w: %w", errBadPush, err)
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+
+	case http.MethodPatch, http.MethodPut:
+		chunkRange := r.Header.Get("Content-Range")
+		if chunkRange != "" && !strings.HasPrefix(chunkRange, strconv.FormatInt(size, 10)+"-") {
+			setUploadHeaders(w, t, size)
+			return fmt.Errorf("%w: the next chunk begins at byte %d", errChunkOutOfOrder, size)
 		}
-		w.Header().Set("Location", "/v2/"+repository+"/blobs/"+digest)
-		w.WriteHeader(http.StatusCreated)
+		return g.receiveChunk(w, r, t)
+	}
+	return fmt.Errorf("%w: %s %s", errUnsupported, r.Method, r.URL.Path)
+}
+
+// receiveChunk adds the body of a request to an upload. A PUT, or a request with a digest, makes the upload a blob.
+func (g *Registry) receiveChunk(w http.ResponseWriter, r *http.Request, t target) error {
+	size, err := g.Store.appendUpload(t.reference, r.Body)
+	if err != nil {
+		return err
+	}
+
+	digest := r.URL.Query().Get("digest")
+	if digest == "" && r.Method != http.MethodPut {
+		setUploadHeaders(w, t, size)
+		w.WriteHeader(http.StatusAccepted)
 		return nil
 	}
-	w.Header().Set("Location", "/v2/"+repository+"/blobs/uploads/"+id)
-	w.Header().Set("Range", fmt.Sprintf("0-%d", max(size-1, 0)))
-	w.WriteHeader(http.StatusAccepted)
+
+	if err := g.Store.finishUpload(r.Context(), t.reference, digest); err != nil {
+		return err
+	}
+	writeBlobCreated(w, t, digest)
 	return nil
 }
 
+func setUploadHeaders(w http.ResponseWriter, t target, size int64) {
+	w.Header().Set("Location", "/v2/"+t.repository+"/blobs/uploads/"+t.reference)
+	w.Header().Set("Docker-Upload-UUID", t.reference)
+	w.Header().Set("Range", fmt.Sprintf("0-%d", max(size-1, 0)))
+}
+
+func writeBlobCreated(w http.ResponseWriter, t target, digest string) {
+	w.Header().Set("Location", "/v2/"+t.repository+"/blobs/"+digest)
+	w.Header().Set("Docker-Content-Digest", digest)
+	w.WriteHeader(http.StatusCreated)
+}
+
 // receiveManifest gives an image its name. The layers must have arrived before.
-func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, repository, reference string) error {
-	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxManifest))
+func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, t target) error {
+	manifest, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxManifest))
 	if err != nil {
-		return fmt.Errorf("%w: read the manifest: %w", errBadPush, err)
+		return fmt.Errorf("%w: %w", errManifestInvalid, err)
 	}
-	separator := ":"
-	if strings.Contains(reference, ":") {
-		separator = "@"
+
+	isTag := !strings.Contains(t.reference, ":")
+	separator := "@"
+	if isTag {
+		separator = ":"
 	}
-	ref, err := FullName(g.Host + "/" + repository + separator + reference)
+	ref, err := FullName(g.Host + "/" + t.repository + separator + t.reference)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errBadPush, err)
+		return fmt.Errorf("%w: %w", errNameInvalid, err)
 	}
-	image, err := g.Store.addPushed(r.Context(), ref, data, types.MediaType(r.Header.Get("Content-Type")))
+
+	mediaType, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
+	image, err := g.Store.addPushed(r.Context(), ref, manifest, types.MediaType(mediaType))
 	if err != nil {
 		return err
 	}
-	if separator == ":" {
+	if isTag {
 		g.Pushed(r.Context(), image)
 	}
+
 	w.Header().Set("Location", r.URL.Path)
 	w.Header().Set("Docker-Content-Digest", image.Digest)
 	w.WriteHeader(http.StatusCreated)
 	return nil
 }
 
-// uploadPrefix is the first part of the names of unfinished uploads.
-const uploadPrefix = "upload-"
-
-// newUpload returns the id of a new upload, which is the name of its file among the pushed blobs.
-func (s *Store) newUpload() (id string, err error) {
-	f, err := os.CreateTemp(string(s.pushed), uploadPrefix)
-	if err != nil {
-		return "", err
-	}
-	return filepath.Base(f.Name()), f.Close()
-}
-
-// appendUpload adds data to an upload, and returns the size of the upload. If the data breaks off, the upload is gone:
-// clients start again, and the disk may be full.
-func (s *Store) appendUpload(id string, data io.Reader) (size int64, err error) {
-	if !strings.HasPrefix(id, uploadPrefix) {
-		return 0, fmt.Errorf("%w: there is no upload %q", errBadPush, id)
-	}
-	f, err := os.OpenFile(filepath.Join(string(s.pushed), id), os.O_WRONLY|os.O_APPEND, 0)
-	if err != nil {
-		return 0, fmt.Errorf("%w: there is no upload %q", errBadPush, id)
-	}
-	defer f.Close()
-	if _, err := io.Copy(f, data); err != nil {
-		return 0, errors.Join(err, os.Remove(f.Name()))
-	}
-	return f.Seek(0, io.SeekCurrent)
-}
-
-// finishUpload makes an upload a pushed blob, which must have the digest h.
-func (s *Store) finishUpload(ctx context.Context, id string, h v1.Hash) error {
-	file := filepath.Join(string(s.pushed), id)
-	defer os.Remove(file)
-	f, err := os.Open(file)
+// serveTags lists the tags of a repository in order: those after the query parameter last, and at most n of them.
+func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, t target) error {
+	images, err := g.Store.List()
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	return s.pushed.put(ctx, h, f)
-}
 
-// addPushed adds an image whose blobs were pushed. An index may lack the manifests of some platforms.
-func (s *Store) addPushed(ctx context.Context, ref string, manifest []byte, mediaType types.MediaType) (Image, error) {
-	s.loading.Lock() // sweep would remove the blobs before they belong to an image
-	defer s.loading.Unlock()
-	parts, err := partsOf(manifest)
-	if err != nil {
-		return Image{}, fmt.Errorf("%w: %w", errBadPush, err)
-	}
-	for _, part := range parts {
-		if s.blobs.has(part.Digest) || isManifest(part) || len(part.URLs) > 0 {
-			continue
-		}
-		err := os.Rename(s.pushed.path(part.Digest), s.blobs.path(part.Digest))
-		if errors.Is(err, fs.ErrNotExist) {
-			return Image{}, fmt.Errorf("%w: the image contains %s, which was not pushed", errBadPush, part.Digest)
-		}
-		if err != nil {
-			return Image{}, err
+	repository := g.Host + "/" + t.repository
+	query := r.URL.Query()
+	tags, exists := []string{}, false
+	for _, image := range images {
+		tag, ok := strings.CutPrefix(image.Ref, repository+":")
+		exists = exists || ok || strings.HasPrefix(image.Ref, repository+"@")
+		if ok && tag > query.Get("last") {
+			tags = append(tags, tag)
 		}
 	}
-	d, err := s.blobs.putBytes(ctx, manifest, mediaType)
-	if err != nil {
-		return Image{}, err
+	if !exists {
+		return fmt.Errorf("%w: %s", errNameUnknown, t.repository)
 	}
-	if _, digest, ok := strings.Cut(ref, "@"); ok && digest != d.Digest.String() || !isManifest(d) {
-		return Image{}, fmt.Errorf("%w: %s is no image with this digest", errBadPush, ref)
+	if n, err := strconv.Atoi(query.Get("n")); err == nil && n >= 0 {
+		tags = tags[:min(n, len(tags))]
 	}
-	image, err := s.tag(ref, d)
-	if err != nil {
-		return Image{}, err
-	}
-	s.sweep()
-	return image, nil
+
+	w.Header().Set("Content-Type", "application/json")
+	return json.NewEncoder(w).Encode(struct {
+		Name string   `json:"name"`
+		Tags []string `json:"tags"`
+	}{t.repository, tags})
 }

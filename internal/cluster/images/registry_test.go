@@ -133,8 +133,8 @@ func TestABadPushIsRefused(t *testing.T) {
 		{"PUT", "/v2/app/manifests/sha256:" + none, manifestType, "{}", server, 400},          // another digest
 		{"PUT", "/v2/APP/manifests/1", manifestType, "{}", server, 400},                       // no valid name
 		{"PUT", "/v2/app/manifests/1", manifestType, strings.Repeat(" ", 5<<20), server, 400}, // too large
-		{"PATCH", "/v2/app/blobs/uploads/upload-none", "", "x", server, 400},
-		{"PATCH", "/v2/app/blobs/uploads/..", "", "x", server, 400},
+		{"PATCH", "/v2/app/blobs/uploads/upload-none", "", "x", server, 404},
+		{"PATCH", "/v2/app/blobs/uploads/..", "", "x", server, 404},
 		{"POST", "/v2/app/blobs/uploads/?digest=sha256:" + none, "", "x", server, 400},
 		{"POST", "/v2/app/blobs/uploads/?digest=md5:1", "", "x", server, 400},
 		{"DELETE", "/v2/app/manifests/1", "", "", server, 400},

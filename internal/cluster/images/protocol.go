@@ -1,0 +1,73 @@
+package images
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+	"regexp"
+)
+
+// The resources of the OCI distribution spec.
+const (
+	resourceManifest = "manifests"
+	resourceBlob     = "blobs"
+	resourceUpload   = "blobs/uploads"
+	resourceTags     = "tags"
+)
+
+// target is what a request's path names: /v2/REPOSITORY/RESOURCE/REFERENCE.
+type target struct {
+	repository string
+	resource   string // empty for any other path
+	reference  string // a tag, a digest, or the id of an upload
+}
+
+var targetPath = regexp.MustCompile(`^/v2/(.+)/(manifests|blobs|blobs/uploads|tags)/([^/]*)$`)
+
+func parseTarget(path string) target {
+	match := targetPath.FindStringSubmatch(path)
+	if match == nil {
+		return target{}
+	}
+	return target{repository: match[1], resource: match[2], reference: match[3]}
+}
+
+// protocolError is an error with a code of the OCI distribution spec. Clients decide by the code.
+type protocolError struct {
+	status  int
+	code    string
+	message string
+}
+
+func (e protocolError) Error() string { return e.message }
+
+var (
+	errBlobUnknown         = protocolError{http.StatusNotFound, "BLOB_UNKNOWN", "unknown blob"}
+	errUploadUnknown       = protocolError{http.StatusNotFound, "BLOB_UPLOAD_UNKNOWN", "unknown upload"}
+	errManifestUnknown     = protocolError{http.StatusNotFound, "MANIFEST_UNKNOWN", "unknown image"}
+	errNameUnknown         = protocolError{http.StatusNotFound, "NAME_UNKNOWN", "unknown repository"}
+	errPathUnknown         = protocolError{http.StatusNotFound, "UNSUPPORTED", "unknown path"}
+	errUnsupported         = protocolError{http.StatusBadRequest, "UNSUPPORTED", "unsupported request"}
+	errDigestInvalid       = protocolError{http.StatusBadRequest, "DIGEST_INVALID", "invalid digest"}
+	errNameInvalid         = protocolError{http.StatusBadRequest, "NAME_INVALID", "invalid name"}
+	errManifestInvalid     = protocolError{http.StatusBadRequest, "MANIFEST_INVALID", "invalid manifest"}
+	errManifestBlobUnknown = protocolError{http.StatusBadRequest, "MANIFEST_BLOB_UNKNOWN", "a blob was not pushed"}
+	errChunkOutOfOrder     = protocolError{http.StatusRequestedRangeNotSatisfiable, "BLOB_UPLOAD_INVALID", "wrong range"}
+)
+
+// writeError answers with an error in the spec's format.
+func (s *Store) writeError(w http.ResponseWriter, r *http.Request, err error) {
+	known, ok := errors.AsType[protocolError](err)
+	if !ok {
+		s.log.Error("serving a request for an image failed", "method", r.Method, "path", r.URL.Path, "error", err)
+		known = protocolError{status: http.StatusInternalServerError, code: "UNKNOWN"}
+	}
+
+	type entry struct {
+		Code    string `json:"code"`
+		Message string `json:"message"`
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(known.status)
+	_ = json.NewEncoder(w).Encode(map[string][]entry{"errors": {{known.code, err.Error()}}}) // the client may be gone
+}

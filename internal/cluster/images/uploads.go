@@ -1,0 +1,182 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+)
+
+// A push has three stages, and only the last one changes the images of the store:
+//
+//	pushed/upload-ID  an upload, which grows with each request
+//	pushed/DIGEST     a finished blob, which waits for a manifest
+//	blobs/DIGEST      a blob of an image
+const (
+	uploadPrefix    = "upload-"
+	temporaryPrefix = "temporary-" // see CreateTemp
+
+	// abandonedAfter is how long the parts of an unfinished push are kept without any activity.
+	abandonedAfter = 24 * time.Hour
+)
+
+// newUpload returns the id of a new upload, which is the name of its file among the pushed blobs.
+func (s *Store) newUpload() (id string, err error) {
+	s.removeAbandoned()
+
+	f, err := os.CreateTemp(string(s.pushed), uploadPrefix)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Base(f.Name()), f.Close()
+}
+
+// removeAbandoned removes what interrupted pushes have left. Errors are only logged, because Open removes it too.
+func (s *Store) removeAbandoned() {
+	entries, err := os.ReadDir(string(s.pushed))
+	for _, entry := range entries {
+		info, statErr := entry.Info()
+		if statErr != nil || strings.HasPrefix(entry.Name(), temporaryPrefix) {
+			continue
+		}
+		if time.Since(info.ModTime()) > abandonedAfter {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(string(s.pushed), entry.Name())))
+		}
+	}
+	if err != nil {
+		s.log.Warn("removing abandoned uploads failed", "error", err)
+	}
+}
+
+// findUpload returns the file of an upload, and its size.
+func (s *Store) findUpload(id string) (file string, size int64, err error) {
+	file = filepath.Join(string(s.pushed), id)
+	info, err := os.Stat(file)
+	if !strings.HasPrefix(id, uploadPrefix) || errors.Is(err, fs.ErrNotExist) {
+		return "", 0, fmt.Errorf("%w: %q", errUploadUnknown, id)
+	}
+	if err != nil {
+		return "", 0, err
+	}
+	return file, info.Size(), nil
+}
+
+// appendUpload adds data to an upload, and returns the size of the upload. If the data breaks off, the upload is gone:
+// clients start again, and the disk may be full.
+func (s *Store) appendUpload(id string, data io.Reader) (size int64, err error) {
+	file, size, err := s.findUpload(id)
+	if err != nil {
+		return 0, err
+	}
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+
+	added, err := io.Copy(f, data)
+	if err != nil {
+		return 0, errors.Join(err, os.Remove(file))
+	}
+	return size + added, nil
+}
+
+func (s *Store) cancelUpload(id string) error {
+	file, _, err := s.findUpload(id)
+	if err != nil {
+		return err
+	}
+	return os.Remove(file)
+}
+
+// finishUpload makes an upload a pushed blob, which must have the digest. The upload is gone in any case.
+func (s *Store) finishUpload(ctx context.Context, id, digest string) error {
+	file := filepath.Join(string(s.pushed), id)
+	defer os.Remove(file)
+
+	h, err := v1.NewHash(digest)
+	if err != nil || h.Algorithm != "sha256" {
+		return fmt.Errorf("%w: %q is not a SHA-256 digest", errDigestInvalid, digest)
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+
+	err = s.pushed.put(ctx, h, f)
+	if errors.Is(err, errWrongDigest) {
+		return fmt.Errorf("%w: the uploaded data is not %s", errDigestInvalid, h)
+	}
+	return err
+}
+
+// openBlob opens a blob of an image, or one that waits for its manifest. Clients ask for each blob before they upload
+// it, and Docker asks again afterwards.
+func (s *Store) openBlob(digest string) (*os.File, error) {
+	h, err := v1.NewHash(digest)
+	if err != nil || h.Algorithm != "sha256" {
+		return nil, fmt.Errorf("%w: %q", errBlobUnknown, digest)
+	}
+
+	// A blob only moves from pushed to blobs, so this order cannot miss it.
+	if f, err := os.Open(s.pushed.path(h)); err == nil {
+		_ = os.Chtimes(f.Name(), time.Time{}, time.Now()) // the client counts on it now; it may have moved already
+		return f, nil
+	}
+	f, err := os.Open(s.blobs.path(h))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w: %s", errBlobUnknown, h)
+	}
+	return f, err
+}
+
+// addPushed adds an image whose blobs were pushed. An index may lack the manifests of some platforms.
+func (s *Store) addPushed(ctx context.Context, ref string, manifest []byte, mediaType types.MediaType) (Image, error) {
+	parts, err := partsOf(manifest)
+	if err != nil {
+		return Image{}, fmt.Errorf("%w: %w", errManifestInvalid, err)
+	}
+	if !isManifest(v1.Descriptor{MediaType: mediaType}) {
+		return Image{}, fmt.Errorf("%w: %q is not the media type of an image or an index", errManifestInvalid, mediaType)
+	}
+
+	s.loading.Lock() // sweep would remove the blobs before they belong to an image
+	defer s.loading.Unlock()
+
+	// A refused manifest must leave the pushed blobs where they are, for the client's next attempt.
+	for _, part := range parts {
+		isOptional := isManifest(part) || len(part.URLs) > 0
+		if !isOptional && !s.pushed.has(part.Digest) && !s.blobs.has(part.Digest) {
+			return Image{}, fmt.Errorf("%w: %s", errManifestBlobUnknown, part.Digest)
+		}
+	}
+	d, err := s.blobs.putBytes(ctx, manifest, mediaType)
+	if err != nil {
+		return Image{}, err
+	}
+	if _, digest, ok := strings.Cut(ref, "@"); ok && digest != d.Digest.String() {
+		return Image{}, fmt.Errorf("%w: the manifest is %s, not %s", errDigestInvalid, d.Digest, digest)
+	}
+
+	for _, part := range parts {
+		err := os.Rename(s.pushed.path(part.Digest), s.blobs.path(part.Digest))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return Image{}, err
+		}
+	}
+	image, err := s.tag(ref, d)
+	if err != nil {
+		return Image{}, err
+	}
+	s.sweep()
+	return image, nil
+}
