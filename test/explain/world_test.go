@@ -90,7 +90,7 @@ func newWorld(t *testing.T) *world {
 	}
 	t.Cleanup(func() {
 		network.Close()
-		if err := nodes.Delete(context.Background(), cfg); err != nil {
+		if _, err := nodes.Delete(context.Background(), cfg); err != nil {
 			t.Error(err)
 		}
 	})

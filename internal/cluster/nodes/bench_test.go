@@ -35,7 +35,7 @@ func BenchmarkUpAndDelete(b *testing.B) {
 			b.Fatal(err)
 		}
 		n.Close()
-		if err := Delete(context.Background(), c); err != nil {
+		if _, err := Delete(context.Background(), c); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -4,7 +4,6 @@ package nodes
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -28,12 +27,11 @@ const guestSet = "guest-kinds"
 
 // setTables makes the host's table of each family. They filter what the host forwards, and translate connections of the
 // nodes, or of the pods of a Host node, to the host's own addresses when they leave the machine. Their comments record
-// how the host was set up before, see forwarding.observe. outside holds the names from outsideLinks.
+// how the host was set up before, see originalSysctls. outside holds the names from outsideLinks.
 func (h *host) setTables(before []sysctlChange, outside []string) error {
 	batch := nfnl.NewBatch()
 	for _, b := range h.borders {
-		changed := slices.DeleteFunc(slices.Clone(before),
-			func(s sysctlChange) bool { return strings.HasPrefix(s.Name, "net/ipv6/") != b.ipv6() })
+		changed := sysctlsOf(before, b.ipv6())
 		t := replaced(batch, nfnl.Table{Family: b.nft(), Name: TableName(h.instance), Comment: encodeBefore(changed)})
 		t.saved = true
 		b.filter(t, len(changed) == 0, outside)
@@ -83,11 +81,7 @@ func (b border) filter(t table, forwarded bool, outside []string) {
 			all(within(destination(b.HostAddr), nfnl.Equal, single(b.HostAddr)), drop()))
 	}
 	if !forwarded {
-		var kinds []nfnl.Element
-		for _, kind := range guestKinds {
-			kinds = append(kinds, nfnl.Element{Key: nfnl.InterfaceName(kind)})
-		}
-		t.set(nfnl.Set{Name: guestSet, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceBytes}, kinds...)
+		t.setOfNames(guestSet, guestKinds)
 		rules = append(rules, betweenNetworks(outside)...)
 	}
 	t.chain("forward", "filter", nfnl.Forward, 0, rules...)

@@ -180,13 +180,19 @@ func TestAnUplinkThatComesLaterIsFilteredToo(t *testing.T) {
 	expectReached(t, "the neighbour by the new network", false, later, s.neighbour, neighbourAddr)
 }
 
+// secondInstance returns an IPv4 instance whose LAN differs from that of config.
+func secondInstance(t *testing.T, w *netnstest.World) Config {
+	c := config(t, w, 1)
+	c.Families[0].NodeCIDR = netip.MustParsePrefix("172.31.0.0/24")
+	c.Families[0].HostAddr = netip.MustParseAddr("172.31.0.1")
+	c.Nodes[0].Addrs = []netip.Addr{netip.MustParseAddr("172.31.0.11")}
+	return c
+}
+
 func TestTwoInstancesKeepEachOthersWayOut(t *testing.T) {
 	var a Config
 	s := newStreet(t, &a)
-	b := config(t, s.World, 1)
-	b.Families[0].NodeCIDR, b.Families[0].HostAddr = netip.MustParsePrefix("172.31.0.0/24"), netip.MustParseAddr(
-		"172.31.0.1")
-	b.Nodes[0].Addrs = []netip.Addr{netip.MustParseAddr("172.31.0.11")}
+	b := secondInstance(t, s.World)
 	before := netnstest.Dump(t, s.Host)
 	first := up(t, a)
 	second := up(t, b)

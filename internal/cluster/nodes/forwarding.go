@@ -30,32 +30,67 @@ func forwardingOf(ipv6 bool) string {
 	return forwarding4
 }
 
-// observe returns the parameters that have to be restored later; none if the host forwards anyway. If another instance
-// is running, the host's original values are in the comments of that instance's tables.
-func (f forwarding) observe(j *journal, borders []border) (all []sysctlChange, err error) {
+// sysctlsOf returns the changes of one family.
+func sysctlsOf(changes []sysctlChange, ipv6 bool) []sysctlChange {
+	return slices.DeleteFunc(slices.Clone(changes), func(s sysctlChange) bool {
+		return familyPath(s.Name) != familyPath(forwardingOf(ipv6))
+	})
+}
+
+func (f forwarding) isOn(ipv6 bool) (on bool, err error) {
+	err = f.ns.Do(func() error {
+		value, err := readSysctl(forwardingOf(ipv6))
+		on = value == "1"
+		return err
+	})
+	return on, err
+}
+
+// recordOriginal writes the host's original state into the journal, unless an earlier Up has. The journal gets no
+// parameters if the host forwards anyway. outside holds the names from outsideLinks.
+func (f forwarding) recordOriginal(j *journal, borders []border, outside []string) error {
 	if len(j.Sysctls) > 0 {
-		return j.Sysctls, nil
+		return nil
 	}
-	others, err := f.otherInstances()
+
+	var sysctls []sysctlChange
+	for _, b := range borders {
+		before, err := f.originalSysctls(b.ipv6())
+		if err != nil {
+			return err
+		}
+		sysctls = append(sysctls, before...)
+	}
+	links, err := guestLinks(f.space, outside)
+	if err != nil {
+		return err
+	}
+	return j.record(func() { j.Sysctls, j.GuestLinks = sysctls, links })
+}
+
+// originalSysctls returns the parameters of a family that have to be restored later. If minato has turned forwarding on
+// already, they are in the comment of another instance's table, or in the guard.
+func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error) {
+	others, err := f.otherInstances(ipv6)
 	if err != nil {
 		return nil, err
 	}
-	for _, b := range borders {
-		var before []sysctlChange
-		for _, t := range others {
-			if t.Family == b.nft() && len(before) == 0 {
-				before = decodeBefore(t.Comment)
-			}
+	for _, t := range others {
+		if recorded := decodeBefore(t.Comment); len(recorded) > 0 {
+			return recorded, nil
 		}
-		if len(before) == 0 {
-			err = errors.Join(err, f.ns.Do(func() (err error) {
-				before, err = observeForwarding(b.ipv6(), HostLink(f.instance))
-				return err
-			}))
-		}
-		all = append(all, before...)
 	}
-	return all, err
+
+	err = f.ns.Do(func() (err error) {
+		before, err = observeForwarding(ipv6, HostLink(f.instance))
+		return err
+	})
+	if err != nil || len(before) > 0 {
+		return before, err
+	}
+
+	guarded, _, err := f.readGuard(ipv6)
+	return guarded.sysctls, err
 }
 
 // forwardingSysctls make the host forward. Links that learn their routes from router advertisements get another
@@ -72,10 +107,10 @@ func forwardingSysctls(borders []border, before []sysctlChange) (all []sysctl) {
 	return all
 }
 
-// otherInstances lists the tables of other instances on this host.
-func (f forwarding) otherInstances() ([]nfnl.Table, error) {
-	own := []string{TableName(f.instance), portsTable(f.instance), EgressTable}
-	all, err := tables(f.nft)
+// otherInstances lists the tables of other instances on this host, in one family.
+func (f forwarding) otherInstances(ipv6 bool) ([]nfnl.Table, error) {
+	own := []string{TableName(f.instance), portsTable(f.instance), EgressTable, guardTable}
+	all, err := f.nft.Tables(tableFamily(ipv6))
 	return slices.DeleteFunc(all, func(t nfnl.Table) bool {
 		return !strings.HasPrefix(t.Name, TableName("")) || slices.Contains(own, t.Name) || f.isSavedCopy(t)
 	}), err
@@ -124,37 +159,70 @@ func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
 	return before, nil
 }
 
-// restore restores the parameters in the journal, except those that another instance still needs or that were changed
-// since.
-func (f forwarding) restore(j *journal) error {
-	if len(j.Sysctls) == 0 {
-		return nil
+// restore restores the original parameters of both families, unless something still needs forwarding. The notices are
+// about guest networks that do.
+func (f forwarding) restore(j *journal) (notices []Notice, err error) {
+	for _, ipv6 := range []bool{false, true} {
+		notice, err := f.restoreFamily(j, ipv6)
+		if err != nil {
+			return nil, err
+		}
+		if notice != nil {
+			notices = append(notices, *notice)
+		}
 	}
-	others, err := f.otherInstances()
-	if err != nil {
-		return err
-	}
-	kept := map[string]bool{} // families that another instance needs, or whose forwarding was changed since
-	for _, t := range others {
-		kept[familyPath(forwardingOf(t.Family == nfnl.IPv6))] = true
-	}
-	return f.ns.Do(func() error { return putBack(j.Sysctls, kept) })
+	return notices, nil
 }
 
-// putBack restores parameters in the namespace of the calling thread, except those that were changed since and those of
-// the families in kept. If a family's forwarding was changed, putBack adds the family to kept.
-func putBack(changes []sysctlChange, kept map[string]bool) error {
+func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
+	// A guard is older than the journal, or it was written for an instance that is older.
+	original, guarded, err := f.readGuard(ipv6)
+	if err != nil {
+		return nil, err
+	}
+	if len(original.sysctls) == 0 {
+		original = originalState{sysctls: sysctlsOf(j.Sysctls, ipv6), links: j.GuestLinks}
+	}
+	if len(original.sysctls) == 0 {
+		return nil, nil
+	}
+
+	// The guard comes first: a younger instance cannot tell that a guest network is new.
+	users, err := f.leaveGuard(ipv6, original)
+	if err != nil {
+		return nil, err
+	}
+	others, err := f.otherInstances(ipv6)
+	if err != nil || len(others) > 0 {
+		return nil, err
+	}
+	if len(users) > 0 {
+		return new(guardNotice(ipv6, users, original)), nil
+	}
+
+	if err := f.ns.Do(func() error { return putBack(original.sysctls) }); err != nil {
+		return nil, err
+	}
+	if guarded {
+		return nil, f.deleteGuard(ipv6)
+	}
+	return nil, nil
+}
+
+// putBack restores parameters in the namespace of the calling thread, except those that were changed since. If that is
+// forwarding itself, the parameters after it stay too, because they are its consequences.
+func putBack(changes []sysctlChange) error {
 	for _, s := range changes {
 		now, err := readSysctl(s.Name)
+		changedSince := s.Ours != "" && now != s.Ours
 		switch {
-		case kept[familyPath(s.Name)], errors.Is(err, fs.ErrNotExist): // the link is gone
+		case errors.Is(err, fs.ErrNotExist): // the link is gone
 			continue
 		case err != nil:
 			return fmt.Errorf("read sysctl %s: %w", s.Name, err)
-		case s.Ours != "" && now != s.Ours:
-			if s.Name == forwarding4 || s.Name == forwarding6 { // then its consequences are not ours either
-				kept[familyPath(s.Name)] = true
-			}
+		case changedSince && (s.Name == forwarding4 || s.Name == forwarding6):
+			return nil
+		case changedSince:
 			continue
 		}
 		if err := (sysctl{name: s.Name, value: s.Before}).set(); err != nil {

@@ -48,14 +48,18 @@ func (h *host) guard(j *journal) (err error) {
 	if err := h.readAddrs(); err != nil {
 		return err
 	}
-	if h.before, err = h.forwarding().observe(j, h.borders); err != nil {
+	if err := h.forwarding().recordOriginal(j, h.borders, h.outside); err != nil {
 		return err
 	}
-	if err := j.record(func() { j.Sysctls = h.before }); err != nil {
-		return err
-	}
+	h.before = j.Sysctls
 	if err := h.setTables(h.before, h.outside); err != nil {
 		return fmt.Errorf("this machine does not forward for the cluster, because strangers cannot be kept out: %w", err)
+	}
+
+	for _, b := range h.borders {
+		if err := h.forwarding().adoptGuard(j, b.ipv6()); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -141,13 +145,14 @@ func (h *host) isOwnRoute(r netlink.Route) bool {
 
 // restore undoes everything, even if Up has stopped halfway. The filter is deleted last, and stays if the forwarding
 // parameters cannot be restored.
-func (h *host) restore(j *journal) error {
+func (h *host) restore(j *journal) ([]Notice, error) {
 	err := errors.Join(h.deleteLinks(), h.removeDataPath(j), h.firewall().restore(), h.setRoutes(nil, h.isOwnRoute),
 		h.removePolicy())
-	if failed := h.forwarding().restore(j); failed != nil {
-		return errors.Join(err, failed)
+	notices, failed := h.forwarding().restore(j)
+	if failed != nil {
+		return nil, errors.Join(err, failed)
 	}
-	return errors.Join(err, h.deleteTables(TableName(h.instance)))
+	return notices, errors.Join(err, h.deleteTables(TableName(h.instance)))
 }
 
 // deleteLinks deletes the links that carry the instance's mark: the one into the LAN, and with a Host node those of its

@@ -103,5 +103,5 @@ func (h *host) removeDataPath(j *journal) error {
 			err = errors.Join(err, fmt.Errorf("delete address %s of lo in %s: %w", a, h.ns, failed))
 		}
 	}
-	return errors.Join(err, h.ns.Do(func() error { return putBack(j.Conntrack, map[string]bool{}) }))
+	return errors.Join(err, h.ns.Do(func() error { return putBack(j.Conntrack) }))
 }

@@ -22,6 +22,8 @@ type journal struct {
 	Boot    string         `json:"boot"`
 	Netns   []string       `json:"netns"`   // paths of namespaces
 	Sysctls []sysctlChange `json:"sysctls"` // in the order to put them back
+	// GuestLinks are the links of the guest networks, and their ports, that existed before forwarding was turned on.
+	GuestLinks []string `json:"guestLinks,omitempty"`
 	// For a Host node, whose namespace outlives the instance:
 	DataPath  DataPath       `json:"dataPath,omitzero"`
 	Conntrack []sysctlChange `json:"conntrack,omitempty"`

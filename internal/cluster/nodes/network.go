@@ -143,20 +143,24 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 // Delete removes the network and restores the host, for `minato down` and `minato delete`. It also removes a network
 // that is incomplete or was left by a crash. Of cfg, it needs only Name, StateDir and HostNetns. It continues after an
 // error and returns all errors; then the journal stays, and Delete can be called again.
-func Delete(ctx context.Context, cfg Config) error {
+//
+// The notices say what stays on the host for other programs, with the command that undoes it.
+func Delete(ctx context.Context, cfg Config) ([]Notice, error) {
 	host, err := openHost(cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer host.Close()
 	j, err := openJournal(cfg.StateDir)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := errors.Join(host.restore(j), namespaces{cfg.Name, j}.deleteBut(ctx)); err != nil {
-		return fmt.Errorf("remove the network of %s: %w", cfg.Name, err)
+
+	notices, err := host.restore(j)
+	if err := errors.Join(err, namespaces{cfg.Name, j}.deleteBut(ctx)); err != nil {
+		return notices, fmt.Errorf("remove the network of %s: %w", cfg.Name, err)
 	}
-	return j.remove()
+	return notices, j.remove()
 }
 
 // ErrHostNode says that a node is the host itself, which has no link to a LAN of ours.

@@ -46,7 +46,7 @@ func up(t testing.TB, c Config) *Network {
 	}
 	t.Cleanup(func() {
 		n.Close()
-		if err := Delete(context.Background(), c); err != nil {
+		if _, err := Delete(context.Background(), c); err != nil {
 			t.Error(err)
 		}
 	})

@@ -44,6 +44,22 @@ func (t table) set(s nfnl.Set, elements ...nfnl.Element) {
 	t.AddElements(t.Family, t.Name, s.Name, elements...)
 }
 
+// setOfNames adds a set with names or kinds of links.
+func (t table) setOfNames(set string, names []string) {
+	var elements []nfnl.Element
+	for _, name := range names {
+		elements = append(elements, nfnl.Element{Key: nfnl.InterfaceName(name)})
+	}
+	t.set(nfnl.Set{Name: set, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceBytes}, elements...)
+}
+
+func tableFamily(ipv6 bool) nfnl.Family {
+	if ipv6 {
+		return nfnl.IPv6
+	}
+	return nfnl.IPv4
+}
+
 // Priorities of chains.
 const (
 	rawPriority   = -300 // before connections are tracked

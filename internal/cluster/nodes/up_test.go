@@ -20,7 +20,7 @@ import (
 
 func deleteNow(t testing.TB, c Config) {
 	t.Helper()
-	if err := Delete(context.Background(), c); err != nil {
+	if _, err := Delete(context.Background(), c); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -220,7 +220,11 @@ func Remove(ctx context.Context, inst instance.Instance, p *progress.Progress) e
 	return errors.Join(
 		p.Step("containers", func() error { return containerd.Stop(ctx, containerdConfig(inst)) }),
 		p.Step("network", func() error {
-			return nodes.Delete(ctx, nodes.Config{Name: inst.Name, StateDir: inst.StateDir, Log: log})
+			notices, err := nodes.Delete(ctx, nodes.Config{Name: inst.Name, StateDir: inst.StateDir, Log: log})
+			for _, n := range notices {
+				p.Say("  note: %s.\n  To undo this, run as root: %s", n.Problem, n.Command)
+			}
+			return err
 		}),
 		p.Step("volumes", func() error { return mounts.RemoveBelow(inst.StateDir) }))
 }

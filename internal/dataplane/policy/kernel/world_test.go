@@ -59,7 +59,8 @@ func newWorld(t *testing.T) *world {
 	check(t, err)
 	t.Cleanup(func() {
 		network.Close()
-		check(t, nodes.Delete(context.Background(), cfg))
+		_, err := nodes.Delete(context.Background(), cfg)
+		check(t, err)
 	})
 	w := &world{t: t, hosts: map[string]host{}, members: map[netip.Addr]*policy.Member{},
 		cfg: kernel.Config{Log: slog.New(slog.NewTextHandler(t.Output(), nil))}}

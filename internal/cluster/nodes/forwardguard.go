@@ -1,0 +1,214 @@
+//go:build linux
+
+package nodes
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+
+	"minato/internal/sys/nfnl"
+)
+
+// Docker, Podman, libvirt and VPN servers turn forwarding on only when they start. If minato has turned it on before,
+// they change nothing, and they would lose their network when minato turns it off. So if such a guest network has
+// appeared in the meantime, forwarding stays on, and a guard table keeps the host's other networks apart. The guard
+// also records the host's original state, for the next Up or Delete.
+
+const (
+	// guardTable begins like the table of an instance, so earlier releases keep the networks apart too. The name of an
+	// instance has no underscore.
+	guardTable = "minato-ip_forward"
+
+	// These record the originalState. The table's comment, which earlier releases read, is too short for it.
+	earlierLinksSet = "earlier-links"
+	sysctlsChain    = "original-sysctls" // has no hook; each rule has a parameter in its comment
+)
+
+// originalState is how the host was set up in one IP family, before minato turned forwarding on.
+type originalState struct {
+	sysctls []sysctlChange
+	links   []string // see journal.GuestLinks
+}
+
+// guestNetwork is a network that the host itself makes, for containers, virtual machines or a tunnel.
+type guestNetwork struct {
+	name  string
+	ports []string // of a bridge
+	addrs []netip.Prefix
+}
+
+// links returns the names of the network's link and of its ports.
+func (g guestNetwork) links() []string { return append([]string{g.name}, g.ports...) }
+
+// guestNetworks lists the guest networks that are up and have an address. outside holds the names from outsideLinks.
+func guestNetworks(host *space, outside []string) ([]guestNetwork, error) {
+	links, err := host.links()
+	if err != nil {
+		return nil, err
+	}
+
+	var guests []guestNetwork
+	for _, link := range links {
+		attrs := link.Attrs()
+		isGuest := slices.Contains(guestKinds, kindOf(link)) && !slices.Contains(outside, attrs.Name)
+		if !isGuest || attrs.Flags&net.FlagUp == 0 {
+			continue
+		}
+
+		addrs, err := host.addresses(link)
+		if err != nil {
+			return nil, err
+		}
+		if len(addrs) > 0 {
+			guests = append(guests, guestNetwork{name: attrs.Name, ports: portsOf(link, links), addrs: addrs})
+		}
+	}
+	return guests, nil
+}
+
+func portsOf(bridge netlink.Link, links []netlink.Link) (names []string) {
+	for _, link := range links {
+		if link.Attrs().MasterIndex == bridge.Attrs().Index {
+			names = append(names, link.Attrs().Name)
+		}
+	}
+	return names
+}
+
+// guestLinks returns the value for journal.GuestLinks.
+func guestLinks(host *space, outside []string) (names []string, err error) {
+	guests, err := guestNetworks(host, outside)
+	for _, guest := range guests {
+		names = append(names, guest.links()...)
+	}
+	return names, err
+}
+
+// laterGuests returns the guest networks of a family that may rely on minato's forwarding: those that are new, or that
+// have a new port. The others have worked without forwarding.
+func laterGuests(guests []guestNetwork, ipv6 bool, original originalState) (names []string) {
+	isOfFamily := func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 }
+	isNew := func(link string) bool { return !slices.Contains(original.links, link) }
+	for _, guest := range guests {
+		if slices.ContainsFunc(guest.addrs, isOfFamily) && slices.ContainsFunc(guest.links(), isNew) {
+			names = append(names, guest.name)
+		}
+	}
+	return names
+}
+
+// leaveGuard writes the guard of a family if a guest network may need forwarding. It returns the names of these
+// networks; without any, it changes nothing.
+func (f forwarding) leaveGuard(ipv6 bool, original originalState) ([]string, error) {
+	on, err := f.isOn(ipv6)
+	if err != nil || !on {
+		return nil, err
+	}
+	outside, err := outsideLinks(f.space)
+	if err != nil {
+		return nil, err
+	}
+	guests, err := guestNetworks(f.space, outside)
+	if err != nil {
+		return nil, err
+	}
+	users := laterGuests(guests, ipv6, original)
+	if len(users) == 0 {
+		return nil, nil
+	}
+
+	batch := nfnl.NewBatch()
+	t := replaced(batch, nfnl.Table{Family: tableFamily(ipv6), Name: guardTable, Comment: encodeBefore(original.sysctls)})
+	t.saved = true
+	original.record(t)
+	t.setOfNames(guestSet, guestKinds)
+	rules := append([]exprs{all(underWay(), accept())}, betweenNetworks(outside)...)
+	t.chain("forward", "filter", nfnl.Forward, 0, rules...)
+	return users, f.commit(batch)
+}
+
+func (o originalState) record(t table) {
+	t.setOfNames(earlierLinksSet, o.links)
+
+	t.AddChain(nfnl.Chain{Family: t.Family, Table: t.Name, Name: sysctlsChain})
+	for _, s := range o.sysctls {
+		t.AddRule(nfnl.Rule{Family: t.Family, Table: t.Name, Chain: sysctlsChain, Exprs: exprs{nfnl.Counter()},
+			Comment: encodeBefore([]sysctlChange{s})})
+	}
+}
+
+// readGuard returns the state that the guard of a family has recorded, if there is a guard.
+func (f forwarding) readGuard(ipv6 bool) (original originalState, found bool, err error) {
+	tables, err := f.nft.Tables(tableFamily(ipv6))
+	if err != nil {
+		return original, false, err
+	}
+	if !slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == guardTable && !f.isSavedCopy(t) }) {
+		return original, false, nil
+	}
+
+	rules, err := f.nft.Rules(tableFamily(ipv6), guardTable, sysctlsChain)
+	if err != nil {
+		return original, false, err
+	}
+	for _, rule := range rules {
+		original.sysctls = append(original.sysctls, decodeBefore(rule.Comment)...)
+	}
+
+	restart := func() { original.links = nil }
+	err = f.nft.Elements(tableFamily(ipv6), guardTable, earlierLinksSet, restart, func(e nfnl.Element) {
+		original.links = append(original.links, string(bytes.TrimRight(e.Key, "\x00")))
+	})
+	return original, true, err
+}
+
+func (f forwarding) deleteGuard(ipv6 bool) error {
+	batch := nfnl.NewBatch()
+	batch.DeleteTable(tableFamily(ipv6), guardTable)
+	return f.commit(batch)
+}
+
+// adoptGuard lets the journal and the instance's own filter take the place of a family's guard. It must run after the
+// filter is in place, and before the instance turns forwarding on.
+func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
+	original, found, err := f.readGuard(ipv6)
+	if err != nil || !found || len(sysctlsOf(j.Sysctls, ipv6)) == 0 {
+		return err
+	}
+
+	on, err := f.isOn(ipv6)
+	if err != nil {
+		return err
+	}
+	if on { // otherwise the user has turned it off, and the guard is outdated
+		if err := j.record(func() { j.GuestLinks = original.links }); err != nil {
+			return err
+		}
+	}
+	return f.deleteGuard(ipv6)
+}
+
+// guardNotice tells the user why forwarding stays on, and how to restore the original state.
+func guardNotice(ipv6 bool, users []string, original originalState) Notice {
+	var settings []string
+	for _, s := range original.sysctls {
+		settings = append(settings, s.Name+"="+s.Before)
+	}
+
+	version := "IPv4"
+	if ipv6 {
+		version = "IPv6"
+	}
+	return Notice{
+		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it; the nftables table %s keeps this machine "+
+			"from routing between its other networks", version, strings.Join(users, " and "), guardTable),
+		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), tableFamily(ipv6),
+			guardTable),
+	}
+}

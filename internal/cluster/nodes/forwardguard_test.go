@@ -1,0 +1,187 @@
+//go:build linux
+
+package nodes
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"minato/internal/sys/netns/netnstest"
+)
+
+// Docker's bridge begins and ends without its addresses here, so that the street's other parts stay as they are.
+const (
+	stopDocker  = "ip address flush dev docker0 scope global"
+	startDocker = "ip address add 172.17.0.1/16 dev docker0; ip address add 2001:db8:17::1/64 dev docker0 nodad"
+)
+
+// newStreetWithoutDocker also returns the host's state.
+func newStreetWithoutDocker(t *testing.T, c *Config) (s street, original string) {
+	t.Helper()
+	s = newStreet(t, c)
+	s.shell(t, stopDocker)
+	return s, netnstest.Dump(t, s.Host)
+}
+
+func (s street) shell(t *testing.T, script string) string {
+	t.Helper()
+	out := netnstest.Run(t, s.Host, "sh", "-ec", script)
+	netnstest.Settle(t, s.Host)
+	return out
+}
+
+// expectGuarded expects that the container has its network, and that the host is no router.
+func (s street) expectGuarded(t *testing.T, when string) {
+	t.Helper()
+	expectReached(t, when+", the internet by the container", true, s.container, s.Internet,
+		netnstest.InternetAddr, farAddr6)
+	expectReached(t, when+", the neighbour by the internet", false, s.Internet, s.neighbour,
+		neighbourAddr, neighbourAddr6)
+}
+
+func down(t *testing.T, n *Network) []Notice {
+	t.Helper()
+	n.Close()
+	notices, err := Delete(t.Context(), n.config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return notices
+}
+
+func TestDockerThatStartsLaterKeepsItsNetworkUntilItStops(t *testing.T) {
+	t.Parallel()
+	var c Config
+	s, original := newStreetWithoutDocker(t, &c)
+	n := up(t, c)
+	s.shell(t, startDocker)
+
+	for _, round := range []string{"first", "second"} {
+		notices := down(t, n)
+		if len(notices) != 2 || !strings.Contains(notices[0].Problem, "IPv4 forwarding stays on, because docker0") {
+			t.Errorf("the %s Delete says %v", round, notices)
+		}
+		s.expectGuarded(t, "after the "+round+" Delete")
+
+		c.StateDir = t.TempDir() // as after `minato delete`
+		n = up(t, c)
+		s.expectGuarded(t, "after the next Up")
+		if strings.Contains(rules(t, s.Host), guardTable) {
+			t.Error("Up has not adopted the guard")
+		}
+	}
+
+	s.shell(t, stopDocker)
+	if notices := down(t, n); len(notices) > 0 {
+		t.Errorf("without Docker, Delete says %v", notices)
+	}
+	expectNothing(t, s.World, c, original)
+}
+
+func TestTheGuardEndsWithItsPrintedCommandOrWithAnotherDelete(t *testing.T) {
+	for _, byCommand := range []bool{true, false} {
+		var c Config
+		s, original := newStreetWithoutDocker(t, &c)
+		n := up(t, c)
+		s.shell(t, startDocker)
+		notices := down(t, n)
+
+		s.shell(t, stopDocker)
+		if byCommand {
+			for _, notice := range notices {
+				s.shell(t, notice.Command)
+			}
+		} else {
+			deleteNow(t, c)
+		}
+		expectNothing(t, s.World, c, original)
+	}
+}
+
+func TestOnlyANewGuestNetworkKeepsForwardingOn(t *testing.T) {
+	const (
+		bridge = "ip link add virbr0 up type bridge; ip address add 192.168.122.1/24 dev virbr0; "
+		tunnel = "ip tuntap add tun0 mode tun; ip link set tun0 up; ip address add 10.8.0.1/24 dev tun0; "
+		guest  = "ip tuntap add vnet0 mode tap; ip link set vnet0 master virbr0; "
+		card   = "ip link add link wan0 name card0 type macvlan; ip link set card0 master virbr0; "
+	)
+	for name, c := range map[string]struct{ before, during, want string }{
+		"a new bridge":                    {"", bridge, "1 0"},
+		"a new tunnel":                    {"", tunnel, "1 0"},
+		"a new guest on an old bridge":    {bridge, guest, "1 0"},
+		"a new bridge with only IPv6":     {"", "ip link add six up type bridge; ip address add fd00:9::1/64 dev six", "0 1"},
+		"an old bridge and tunnel":        {bridge + guest + tunnel, "", "0 0"},
+		"a tunnel that has reconnected":   {tunnel, "ip link delete tun0; " + tunnel, "0 0"},
+		"a bridge that is gone again":     {"", bridge + "ip link delete virbr0", "0 0"},
+		"a bridge that is down":           {"", bridge + "ip link set virbr0 down", "0 0"},
+		"a bridge with a network card":    {"", bridge + card, "0 0"},
+		"a tunnel with the default route": {"", tunnel + "ip route replace default dev tun0", "0 0"},
+		"forwarding that was turned off":  {"", bridge + "sysctl net.ipv4.ip_forward=0", "0 0"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := netnstest.New(t)
+			run(t, w, "sh", "-ec", c.before)
+			n := up(t, dual(t, w, config(t, w, 1)))
+			run(t, w, "sh", "-ec", c.during)
+			notices := down(t, n)
+
+			values := netnstest.Run(t, w.Host, "sysctl", "-n", forwarding4, forwarding6)
+			if got := strings.Join(strings.Fields(values), " "); got != c.want {
+				t.Errorf("the forwarding of IPv4 and IPv6 is %s, want %s", got, c.want)
+			}
+			kept := strings.Count(c.want, "1")
+			if guards := strings.Count(rules(t, w.Host), guardTable); guards != kept || len(notices) != kept {
+				t.Errorf("%d guards and the notices %v, want %d of each", guards, notices, kept)
+			}
+		})
+	}
+}
+
+func TestARouterGetsNoGuard(t *testing.T) {
+	var c Config
+	s, _ := newStreetWithoutDocker(t, &c)
+	s.shell(t, "sysctl net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
+	n := up(t, c)
+	s.shell(t, startDocker)
+
+	if notices := down(t, n); len(notices) > 0 {
+		t.Errorf("Delete says %v", notices)
+	}
+	expectReached(t, "the neighbour by the internet", true, s.Internet, s.neighbour, neighbourAddr, neighbourAddr6)
+}
+
+// The younger instance finds Docker running, and has only IPv4.
+func TestDockerThatStartsBetweenTwoInstancesKeepsItsNetwork(t *testing.T) {
+	t.Parallel()
+	var c Config
+	s, original := newStreetWithoutDocker(t, &c)
+	older := up(t, c)
+	s.shell(t, startDocker)
+	younger := up(t, secondInstance(t, s.World))
+
+	down(t, older)
+	expectReached(t, "the internet by a pod", true, attach(t, younger, "node1").NS, s.Internet, netnstest.FarAddr)
+	down(t, younger)
+	s.expectGuarded(t, "after both instances")
+
+	s.shell(t, stopDocker)
+	deleteNow(t, younger.config)
+	expectNothing(t, s.World, c, original)
+}
+
+func TestASavedCopyOfTheGuardLoadsAndDoesNothing(t *testing.T) {
+	var c Config
+	s, _ := newStreetWithoutDocker(t, &c)
+	n := up(t, c)
+	s.shell(t, startDocker)
+	down(t, n)
+
+	file := filepath.Join(t.TempDir(), "nftables.conf")
+	s.shell(t, "nft list ruleset >"+file+"; nft flush ruleset; nft --file "+file) // as if the machine booted as a router
+	if notices := down(t, up(t, c)); len(notices) > 0 {
+		t.Errorf("Delete says %v", notices)
+	}
+	expectReached(t, "the neighbour by the internet", true, s.Internet, s.neighbour, neighbourAddr, neighbourAddr6)
+}
