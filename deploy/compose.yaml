@@ -9,6 +9,7 @@ services:
       - 127.0.0.1:6443:6443
       - 127.0.0.1:80:80
       - 127.0.0.1:443:443
+      - 127.0.0.1:6480:6480 # for `minato dashboard --listen :6480`
     volumes:
       - minato:/var/lib/minato
     stop_grace_period: 2m # pods get their own grace periods within this time

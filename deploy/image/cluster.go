@@ -1,6 +1,11 @@
 package main
 
 import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"io/fs"
+	"path"
 	"path/filepath"
 	"strings"
 	"time"
@@ -10,6 +15,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"minato/examples"
 )
 
 // packCluster makes the image of `minato up`. It has Docker's format, because OCI's has no health check. The arguments
@@ -23,6 +30,10 @@ func packCluster(arch, program string) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+	home, err := homeLayer()
+	if err != nil {
+		return nil, err
+	}
 	return assemble(empty.Image, arch, v1.Config{
 		Entrypoint: []string{"/usr/bin/minato", "up", "--publish"},
 		Env:        []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin", "HOME=/root", "MINATO_IMAGE=1"},
@@ -30,7 +41,39 @@ func packCluster(arch, program string) (v1.Image, error) {
 		Volumes:    map[string]struct{}{"/var/lib/minato": {}},
 		Healthcheck: &v1.HealthConfig{Test: []string{"CMD", "/usr/bin/minato", "status"},
 			Interval: 15 * time.Second, Timeout: 30 * time.Second, StartPeriod: 5 * time.Minute, Retries: 3},
-	}, base, own)
+	}, base, own, home)
+}
+
+// homeLayer has the directories that the README's commands expect in the working directory, as in a checkout.
+func homeLayer() (v1.Layer, error) {
+	var files bytes.Buffer
+	archive := tar.NewWriter(&files)
+	addDirectory := func(name string) error {
+		return archive.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: name + "/", Mode: 0o755})
+	}
+	if err := addDirectory("root/bin"); err != nil {
+		return nil, err
+	}
+
+	err := fs.WalkDir(examples.Files, ".", func(file string, entry fs.DirEntry, err error) error {
+		name := path.Join("root/examples", file)
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir():
+			return addDirectory(name)
+		}
+
+		content, err := examples.Files.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		return addFile(archive, name, 0o644, content)
+	})
+	if err := errors.Join(err, archive.Close()); err != nil {
+		return nil, err
+	}
+	return layerOf(files.Bytes(), types.DockerLayer)
 }
 
 // writeForDocker writes one archive for each architecture, since `docker load` takes several only with the image store
@@ -45,8 +88,8 @@ func writeForDocker(tag name.Tag, all v1.ImageIndex, file string) error {
 		if err != nil {
 			return err
 		}
-		path := strings.TrimSuffix(file, ".tar") + "-linux-" + m.Platform.Architecture + ".tar"
-		if err := tarball.WriteToFile(path, tag, one); err != nil {
+		archive := strings.TrimSuffix(file, ".tar") + "-linux-" + m.Platform.Architecture + ".tar"
+		if err := tarball.WriteToFile(archive, tag, one); err != nil {
 			return err
 		}
 	}

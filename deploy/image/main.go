@@ -106,17 +106,15 @@ func programLayer(program, path string, media types.MediaType) (v1.Layer, error)
 	}
 	var files bytes.Buffer
 	archive := tar.NewWriter(&files)
-	if err := archive.WriteHeader(&tar.Header{Name: path, Mode: 0o755, Size: int64(len(content))}); err != nil {
+	if err := errors.Join(addFile(archive, path, 0o755, content), archive.Close()); err != nil {
 		return nil, err
 	}
-	if _, err := archive.Write(content); err != nil {
-		return nil, err
-	}
-	if err := archive.Close(); err != nil {
-		return nil, err
-	}
+	return layerOf(files.Bytes(), media)
+}
+
+func layerOf(archive []byte, media types.MediaType) (v1.Layer, error) {
 	return tarball.LayerFromOpener(func() (io.ReadCloser, error) {
-		return io.NopCloser(bytes.NewReader(files.Bytes())), nil
+		return io.NopCloser(bytes.NewReader(archive)), nil
 	}, tarball.WithCompressedCaching, tarball.WithMediaType(media))
 }
 
@@ -172,11 +170,14 @@ func addFiles(archive *tar.Writer, dir string) error {
 		if err != nil {
 			return err
 		}
-		header := &tar.Header{Name: filepath.ToSlash(rel), Mode: 0o644, Size: int64(len(content))}
-		if err := archive.WriteHeader(header); err != nil {
-			return err
-		}
-		_, err = archive.Write(content)
-		return err
+		return addFile(archive, filepath.ToSlash(rel), 0o644, content)
 	})
+}
+
+func addFile(archive *tar.Writer, name string, mode int64, content []byte) error {
+	if err := archive.WriteHeader(&tar.Header{Name: name, Mode: mode, Size: int64(len(content))}); err != nil {
+		return err
+	}
+	_, err := archive.Write(content)
+	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"minato/internal/sys/netns/netnstest"
 	"minato/test/images/recipe"
+	"minato/test/readme"
 	"minato/test/world"
 )
 
@@ -106,6 +107,27 @@ func TestAClusterOutlivesItsContainers(t *testing.T) {
 		c.run(t, "", "minato service minato-ingress -n kube-system --url", "kubectl minato service minato-ingress -n")
 		c.run(t, "", "minato dashboard --url >out 2>&1 & until grep -s http: out; do sleep 0.1; done; kill $!; cat out",
 			"kubectl minato dashboard")
+	})
+	t.Run("the README's commands find their directories", func(t *testing.T) {
+		lead, _ := readme.Lead(t)
+		c.run(t, "", lead+" || echo exit $?", "selector app=wbe matches no pod")
+		c.run(t, "", "minato backup bin/cluster.backup", "saved")
+	})
+	t.Run("the dashboard opens at a published port, and only with its secret", func(t *testing.T) {
+		c.run(t, "", readme.DashboardInContainer(t)+" >url 2>&1 & echo $! >pid", "")
+		defer c.run(t, "", "kill $(cat pid)", "")
+		c.await(t, "cat url", "http://127.0.0.1:6480/")
+		printed, err := os.ReadFile(filepath.Join(c.dir, "root/root/url"))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		c.publish(t, "6480")
+		for url, want := range map[string]string{strings.TrimSpace(string(printed)): "<title>", "127.0.0.1:6480": "404"} {
+			if page := netnstest.Run(t, c.host, "curl", "-sS", "--noproxy", "*", url); !strings.Contains(page, want) {
+				t.Errorf("%s answers %.200q, want %q", url, page, want)
+			}
+		}
 	})
 	t.Run("a stop leaves pods their grace", func(t *testing.T) {
 		if code := c.signal(t, syscall.SIGTERM); code != 0 {

@@ -84,6 +84,23 @@ func tenCommands(t *testing.T) []string {
 	return commands
 }
 
+// Lead returns the command of the README's first example, and the beginning of its output.
+func Lead(t *testing.T) (command, shown string) {
+	t.Helper()
+	line, shown, _ := strings.Cut(codeBlock.FindStringSubmatch(read(t, "README.md"))[2], "\n")
+	return strings.TrimPrefix(line, "$ "), shown
+}
+
+// DashboardInContainer returns the README's command for the dashboard, without its `docker exec`.
+func DashboardInContainer(t *testing.T) string {
+	t.Helper()
+	match := regexp.MustCompile("`docker exec -it minato (minato dashboard .*?)`").FindStringSubmatch(read(t, "README.md"))
+	if match == nil {
+		t.Fatal("the README has no command for the dashboard in a container")
+	}
+	return match[1]
+}
+
 // Follow runs the commands of the README as printed, in the printed order. run runs a line of shell in a folder that
 // has bin/minato, with SUDO set. The cluster is up, and has the images.
 func Follow(t *testing.T, patience time.Duration, run func(line string) world.Result) {

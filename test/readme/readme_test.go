@@ -45,8 +45,8 @@ func TestBothREADMEsHaveTheSameOutlineLinksAndDecimals(t *testing.T) {
 func TestTheTenCommandsAreFound(t *testing.T) { tenCommands(t) }
 
 func TestTheLeadPrintsWhatItShowsAndItsFixWorks(t *testing.T) {
-	line, shown, _ := strings.Cut(codeBlock.FindStringSubmatch(read(t, "README.md"))[2], "\n")
-	args, isCommand := strings.CutPrefix(line, "$ minato ")
+	line, shown := Lead(t)
+	args, isCommand := strings.CutPrefix(line, "minato ")
 	if !isCommand || !regexp.MustCompile(`^verdict .*\ncause .*\nfix .*\n\.\.\.\n$`).MatchString(shown) {
 		t.Fatalf("the README must begin with a command, its verdict, cause and fix, but has:\n%s\n%s", line, shown)
 	}

@@ -40,10 +40,11 @@ func TestContainer(t *testing.T) {
 			m := bootDesktop(t, guest.Engines, "sudo /usr/bin/"+engine)
 			c := container{page: "README.md", http: "80", https: "443"}
 			steps := []step{{"load", loadContainer}, {"start", c.start}, {"no route", expectNoRoute},
-				{"README", followInContainer}, {"kinds", c.useKinds}, {"tools", useTools}, {"a new container", c.replace}}
+				{"README", followInContainer},
+				{"dashboard", openDashboard}, {"kinds", c.useKinds}, {"tools", useTools}, {"a new container", c.replace}}
 			if engine == "docker" {
 				m.Run(t, "sudo systemctl start docker")
-				steps = append(slices.Insert(steps, 6, step{"tutorial", takeTutorial}), step{"compose", useCompose})
+				steps = append(slices.Insert(steps, 7, step{"tutorial", takeTutorial}), step{"compose", useCompose})
 			}
 			m.take(t, steps)
 		})
@@ -91,13 +92,19 @@ func expectNoRoute(t *testing.T, m machine) {
 }
 
 func followInContainer(t *testing.T, m machine) {
-	m.Run(t, "docker exec minato mkdir bin") // for the backup
+	lead, _ := readme.Lead(t)
+	m.Run(t, "! "+lead, "selector app=wbe matches no pod")
 	readme.FollowInContainer(t, guest.Patience, func(line string) world.Result {
 		out, err := m.Try(line)
 		t.Logf("%s: %v", line, err)
 		return world.Result{Stdout: out, Err: err}
 	})
 	m.Run(t, "k delete deployment nginx debugger --wait=false")
+}
+
+func openDashboard(t *testing.T, m machine) {
+	m.Run(t, "docker exec --detach minato sh -c '"+readme.DashboardInContainer(t)+" >url'")
+	m.Await(t, "curl -fsS $(docker exec minato cat url)", "<title>")
 }
 
 // answers prints the different answers to 20 requests.

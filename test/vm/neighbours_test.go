@@ -51,9 +51,8 @@ func neighbours(host bool, serves func(*testing.T, machine)) []step {
 			after(t, m, "sudo ufw reload", "sudo ufw disable")
 		}},
 		{"Docker", func(t *testing.T, m machine) {
-			after(t, m, `sudo systemctl start docker; sudo docker load --input /mnt/busybox.tar
-				sudo docker run --detach --name web --restart always --stop-timeout 1 --publish 8080:80 busybox \
-					sh -c 'echo docker >/tmp/index.html; exec httpd -f -h /tmp'`, "sudo systemctl restart docker")
+			after(t, m, "sudo systemctl start docker; sudo docker load --input /mnt/busybox.tar; "+startWebContainer,
+				"sudo systemctl restart docker")
 			dockerServes(t, m)
 		}},
 		{"systemd-resolved", func(t *testing.T, m machine) {
@@ -78,6 +77,9 @@ func followAdvice(t *testing.T, m machine, patterns ...string) {
 	t.Log(cures)
 	m.Run(t, "sudo sh -e <<'END'\n"+cures+"END")
 }
+
+const startWebContainer = `sudo docker run --detach --name web --restart always --stop-timeout 1 --publish 8080:80 \
+	busybox sh -c 'echo docker >/tmp/index.html; exec httpd -f -h /tmp'`
 
 func dockerServes(t *testing.T, m machine) {
 	t.Helper()

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,8 +44,9 @@ func dashboardCommand(o *Options) *cobra.Command {
 				return fmt.Errorf("listen on %s: %w; choose another address with --listen", listen, err)
 			}
 			secret := "/" + rand.Text()
-			url := "http://" + l.Addr().String() + secret + "/"
-			if !target.IsCluster() {
+			address := l.Addr().(*net.TCPAddr).AddrPort()
+			url := "http://" + browserAddress(address).String() + secret + "/"
+			if !target.IsCluster() && address.Addr().IsLoopback() {
 				o.sayWayIn(c, "dashboard")
 			}
 			fmt.Fprintf(c.OutOrStdout(), "%s\n", url)
@@ -63,6 +65,16 @@ func dashboardCommand(o *Options) *cobra.Command {
 		"show only this namespace (default: all that the account may read)")
 	o.TargetFlags(c, &target, "show")
 	return c
+}
+
+// browserAddress returns the address at which a local browser reaches a listener. For a listener on all addresses, the
+// loopback address also works outside of a container that publishes the port.
+func browserAddress(listener netip.AddrPort) netip.AddrPort {
+	addr := listener.Addr().Unmap()
+	if addr.IsUnspecified() {
+		addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	}
+	return netip.AddrPortFrom(addr, listener.Port())
 }
 
 // dashboardPage returns the page of the target. It fails early if the target does not answer.
