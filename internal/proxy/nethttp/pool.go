@@ -31,8 +31,18 @@ type pooledConn struct {
 	*http.ClientConn
 	socket   *wire.Backend
 	requests uint32
-	answered bool // so it knows its limit
-	private  bool // until the next response, it takes no further request, and ends with its last one
+	starting atomic.Int32 // the requests that ClientConn does not count yet, because they have no stream
+	answered bool         // so it knows its limit
+	private  bool         // until the next response, it takes no further request, and ends with its last one
+}
+
+// freeStreams returns how many more requests the connection can take, or fewer. The pool's mutex is held.
+//
+// ClientConn.Reserve would be exact, but can deadlock: if the backend lowers its limit, one request waits for a free
+// stream, and the others wait behind it with the reservations that keep all streams taken.
+func (c *pooledConn) freeStreams() int {
+	starting := int(c.starting.Load()) // first, so that a request that starts meanwhile counts twice, and never not at all
+	return c.Available() - starting
 }
 
 func newConnPool(dial message.Dial, idleTimeout time.Duration) *connPool {
@@ -62,6 +72,7 @@ type lease struct {
 	pool     *connPool
 	private  bool // it wants a new connection for itself
 	conn     *pooledConn
+	started  atomic.Bool
 	released sync.Once
 }
 
@@ -75,10 +86,13 @@ func (l *lease) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	// Unlike a Transport, a ClientConn does not call this hook.
-	httptrace.ContextClientTrace(r.Context()).GotConn(httptrace.GotConnInfo{Conn: conn.socket})
+	l.conn = conn
+	trace := httptrace.ContextClientTrace(r.Context())
+	trace.WroteHeaders = l.markStarted
+	trace.GotConn(httptrace.GotConnInfo{Conn: conn.socket}) // unlike a Transport, a ClientConn does not call it
 
 	response, err := conn.RoundTrip(r)
+	l.markStarted()
 	if err != nil {
 		l.pool.release(conn, conn.socket.Stalled())
 		if isUnprocessed(err) {
@@ -88,9 +102,14 @@ func (l *lease) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	l.pool.confirm(conn)
-	l.conn = conn
 	l.ReadCloser, response.Body = response.Body, l
 	return response, nil
+}
+
+func (l *lease) markStarted() {
+	if !l.started.Swap(true) {
+		l.conn.starting.Add(-1)
+	}
 }
 
 func (l *lease) Close() error {
@@ -147,9 +166,7 @@ func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 	if c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout); err != nil {
 		return nil, message.DialError{Err: err}
 	}
-	if c.requests > 0 {
-		_ = c.Reserve() // a failure shows in RoundTrip
-	}
+	c.starting.Store(int32(c.requests))
 
 	p.mu.Lock()
 	p.conns = append(p.conns, c)
@@ -157,13 +174,13 @@ func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 
 	c.SetStateHook(func(*http.ClientConn) {
 		if c.Err() != nil {
-			go p.remove(c) // the hook may run under the pool's mutex
+			p.remove(c)
 		}
 	})
 	return c, nil
 }
 
-// share reserves a stream on the oldest connection with room, so that the others become idle. It may return nil.
+// share takes a stream on the oldest connection with room, so that the others become idle. It may return nil.
 func (p *connPool) share(private bool) *pooledConn {
 	if private {
 		return nil
@@ -172,8 +189,9 @@ func (p *connPool) share(private bool) *pooledConn {
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
 		mayShare := !c.private && (c.answered || c.requests < p.limit.Load())
-		if mayShare && c.Reserve() == nil {
+		if mayShare && c.freeStreams() > 0 {
 			c.requests++
+			c.starting.Add(1)
 			return c
 		}
 	}
@@ -190,13 +208,13 @@ func (p *connPool) confirm(c *pooledConn) {
 	c.answered, c.private = true, false
 }
 
-// learnLimit records the backend's limit of streams. The mutex is held, so no request begins meanwhile. One that ends
-// can only make the result too low.
+// learnLimit records the backend's limit of streams, or a lower number. The mutex is held.
 func (p *connPool) learnLimit(c *pooledConn) {
-	limit := c.Available() + c.InFlight()
-	if limit > 0 { // otherwise the connection has ended
-		p.limit.Store(uint32(limit))
+	limit := 1 // a full connection may be over its limit
+	if free := c.freeStreams(); free > 0 {
+		limit = free + c.InFlight()
 	}
+	p.limit.Store(uint32(limit))
 }
 
 func (p *connPool) release(c *pooledConn, stalled bool) {

@@ -20,17 +20,22 @@ import (
 
 // pooled returns a Client for a backend of HTTP/2. Each new connection passes through wrap.
 func pooled(t *testing.T, serve http.HandlerFunc, wrap func(*wire.Backend) *wire.Backend) *Client {
-	s := httptest.NewUnstartedServer(serve)
-	s.Config.Protocols, s.Config.HTTP2 = new(http.Protocols), &http.HTTP2Config{MaxConcurrentStreams: 200}
-	s.Config.Protocols.SetUnencryptedHTTP2(true)
-	s.Start()
-	t.Cleanup(s.Close)
+	s := startBackend(t, serve, 200)
 	c := NewClient(func(ctx context.Context) (net.Conn, *wire.Backend, error) {
 		socket := wrap(dialBackend(t, s.Listener))
 		return socket, socket, ctx.Err()
 	}, model.GRPC, time.Hour, time.Hour)
 	t.Cleanup(c.CloseIdle)
 	return c
+}
+
+func startBackend(t *testing.T, serve http.HandlerFunc, maxStreams int) *httptest.Server {
+	s := httptest.NewUnstartedServer(serve)
+	s.Config.Protocols, s.Config.HTTP2 = new(http.Protocols), &http.HTTP2Config{MaxConcurrentStreams: maxStreams}
+	s.Config.Protocols.SetUnencryptedHTTP2(true)
+	s.Start()
+	t.Cleanup(s.Close)
+	return s
 }
 
 func dialBackend(t *testing.T, l net.Listener) *wire.Backend {
@@ -182,5 +187,34 @@ func TestARequestThatWasSentIsNotUnprocessedWhenItsConnectionIsClosed(t *testing
 	_, err := post(t.Context(), c)
 	if err == nil || errors.Is(err, message.ErrUnprocessed) || arrivals.Load() != 1 {
 		t.Errorf("the request arrived %d times, and ended with: %v", arrivals.Load(), err)
+	}
+}
+
+// The pool remembers the limit of the backend's last connection, so it gives the new one too many requests.
+func TestNoRequestHangsWhenABackendReturnsWithALowerLimit(t *testing.T) {
+	backend := startBackend(t, http.NotFound, 2)
+	for range 100 {
+		c := NewClient(func(context.Context) (net.Conn, *wire.Backend, error) {
+			socket := dialBackend(t, backend.Listener)
+			return socket, socket, nil
+		}, model.GRPC, time.Hour, time.Hour)
+		c.pool.limit.Store(200)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		var callers sync.WaitGroup
+		for range 80 {
+			callers.Go(func() {
+				res, _ := post(ctx, c) // net/http's server may take so many streams for an attack, and reset them
+				res.Body.Close()
+			})
+		}
+		callers.Wait()
+		hung := ctx.Err() != nil
+		cancel()
+		c.CloseIdle()
+
+		if hung {
+			t.Fatal("requests hang")
+		}
 	}
 }

@@ -16,7 +16,8 @@ import (
 // is so if the backend says it (RFC 9113, section 8.7), or if the request was never sent.
 func isUnprocessed(err error) bool {
 	if reset, ok := errors.AsType[http2.StreamError](err); ok {
-		return reset.Code == http2.ErrCodeRefusedStream
+		// The error of a client's body has no Cause, although that client may have sent the same code.
+		return reset.Code == http2.ErrCodeRefusedStream && reset.Cause != nil
 	}
 
 	for _, known := range unprocessedErrors() {
