@@ -87,8 +87,11 @@ func TestTheFirstCommandsOnOtherMachines(t *testing.T) {
 		{"an unknown stage", "make ci STEP=kernal", nil, `^unknown STEP "kernal"; choose from: .*kernel`},
 		{"a later patch", "make -s agent", programs{"go": switchingGo("go1.27.10 X:nodwarf5", true)},
 			"^go1.27.10 X:nodwarf5\nexit 0"},
-		{"a later patch that GOTOOLCHAIN names", "GOTOOLCHAIN=go1.27.10 make -s agent",
+		{"a later patch that GOTOOLCHAIN names", "GOTOOLCHAIN=go1.27.10+auto make -s agent",
 			programs{"go": switchingGo("go1.26.8", true)}, "^go1.27.10\nexit 0"},
+		{"the Go that an earlier pin has left", `mkdir -p .cache/go/bin; echo go1.26.12 >.cache/go/VERSION
+			echo 'echo go1.26.12' | install /dev/stdin .cache/go/bin/go; make -s agent; make -s agent`,
+			programs{"go": switchingGo("go1.27.10", true)}, "^go1.27.3\ngo1.27.10\nexit 0"},
 		{"an earlier patch", "make -s agent", programs{"go": switchingGo("go1.27.0", true)}, "^go1.27.3\nexit 0"},
 		{"an earlier version that is told not to switch", "GOTOOLCHAIN=local make -s agent; ls -A | grep cache",
 			programs{"go": switchingGo("go1.24.4", true)}, "^go1.27.3\nexit 1"},
