@@ -73,7 +73,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	}
 	c := dnsserver.Config{
 		Netns: ns, Addrs: cfg.Zone.Addrs, Port: 53, Table: d.table, Log: cfg.Log, Handover: cfg.Sockets, Shared: cfg.Shared,
-		Metrics: 9153, Clients: cfg.Clients, Settings: defaults, Machine: cfg.Machine, Configured: d.Configured,
+		Metrics: 9153, Clients: cfg.Clients, Settings: defaults, Machine: cfg.Machine, Configured: d.configured,
 		Cluster: cfg.Zone.Reverse, // the host cannot reach these ranges; other upstreams are asked from its namespace
 	}
 	if cfg.Port != 0 { // the LAN can reach the node's addresses; metrics are among those of the node
@@ -130,25 +130,32 @@ func (d *DNS) publishers() []apply.Publisher {
 	return []apply.Publisher{d.corefile, d.table, d.lastGood}
 }
 
-// Configured returns an error until the server has its Corefile, from the API or from the last process. Without it, the
+// configured returns an error until the server has a Corefile, from the API or from the last process. Without it, the
 // server would ignore its acl, and send the names of private zones to the wrong upstreams.
-func (d *DNS) Configured() error {
+func (d *DNS) configured() error {
+	if ready, reason := d.table.Ready(); d.cfg.Pod && !d.restored && !ready {
+		return errors.New(reason) // a container that has restarted may still be an endpoint
+	}
+
 	switch {
-	case d.restored || d.corefile.HasLoaded():
+	case d.hasValidCorefile():
 		return nil
 	case !d.corefile.HasRead():
 		return errors.New("the Corefile has not been read")
-	case d.cfg.Port == 0:
-		return nil // it is the only server at its address, so the defaults are better than no DNS
+	case d.cfg.Pod:
+		return errInvalidCorefile // other pods answer meanwhile
 	}
-	return errInvalidCorefile
+	return nil // a node gets queries whatever its DNS does, so it answers for the cluster's own names
 }
 
 var errInvalidCorefile = errors.New("the Corefile has an error; see the Events of its ConfigMap")
 
-// saveNames keeps the names on disk. It begins only with a Corefile, or the next process would restore the defaults.
+func (d *DNS) hasValidCorefile() bool { return d.restored || d.corefile.HasLoaded() }
+
+// saveNames keeps the names on disk. It begins only with a valid Corefile, or the next process would restore the
+// defaults.
 func (d *DNS) saveNames(ctx context.Context) error {
-	for d.Configured() != nil {
+	for !d.hasValidCorefile() {
 		if wake.Sleep(ctx, 10*time.Millisecond) != nil {
 			return nil
 		}

@@ -4,7 +4,9 @@ package agent_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"net/netip"
 	"os"
@@ -151,35 +153,26 @@ func TestOtherMachinesMayNotAskTheAgent(t *testing.T) {
 	await(t, func() error { return q.AskWithin(webName, time.Second) })
 }
 
-func TestANewAgentAnswersOnlyWithAValidCorefile(t *testing.T) {
+func TestANewAgentWaitsForTheCorefileAndSurvivesABrokenOne(t *testing.T) {
 	t.Parallel()
 	w, q := newWorldWithDNS(t)
-	expectClosed := func(why string) {
-		t.Helper()
-		w.awaitPorts(map[string]bool{":10256": true})
-		await(t, func() error {
-			if got := w.get(nodeAddr + ":10256/readyz"); !strings.Contains(got, why) {
-				return fmt.Errorf("/readyz says %q, want %q", got, why)
-			}
-			return nil
-		})
-		w.eventually(one) // the Services are applied
-		if listening := dnsProcesses(t, w.node); len(listening) > 0 {
-			t.Errorf("DNS takes queries although %s", why)
-		}
-	}
-
 	forbid := w.forbid()
 	forbid("configmaps", "list watch")
 	w.api.Set(corefile(". {\n  forward\n}"))
 	end := w.start("--components", "proxy,dns")
-	expectClosed("the Corefile has not been read")
+	w.eventually(one) // the Services are applied
+	if listening := dnsProcesses(t, w.node); len(listening) > 0 {
+		t.Error("DNS takes queries before it has read the Corefile")
+	}
 
-	end(unix.SIGTERM) // it must not save the defaults for its successor
 	forbid("", "")
-	w.start("--components", "proxy,dns")
-	expectClosed("the Corefile has an error")
-
-	w.api.Set(corefile(".:53 {\n kubernetes cluster.local\n}"))
+	end(unix.SIGTERM)
+	end = w.start("--components", "proxy,dns")
 	eventuallyAnswers(t, q)
+	await(t, w.started) // the broken Corefile does not stop the other components
+
+	end(unix.SIGTERM)
+	if _, err := os.Stat(filepath.Join(w.state, "names")); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the names are saved, so the next agent would start with the default upstreams: %v", err)
+	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // Applier is an apply.Publisher that configures one node's DNS server from the ConfigMaps. After a broken Corefile the
-// earlier settings stay in force, and Problem returns the error.
+// earlier settings stay in force, and Problem returns the error. Without earlier settings, no query is forwarded.
 type Applier struct {
 	Host   Host
 	Table  interface{ SetOptions(dns.Options) }
@@ -33,6 +33,7 @@ type Applier struct {
 	last        *model.DNSConfig // the newest, even if it is broken
 	note, noted string           // about the settings in force, and what Note has got
 	good        atomic.Pointer[model.DNSConfig]
+	applied     bool // the server has had valid settings, which may be the defaults or those of the last process
 	process     Process
 	problem     atomic.Pointer[string]
 	read        atomic.Bool // see HasRead
@@ -52,6 +53,7 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 	}
 	if next.DNSKnown {
 		if a.Problem() == "" {
+			a.applied = true
 			a.loaded.Store(true)
 		}
 		a.read.Store(true)
@@ -85,13 +87,29 @@ func (a *Applier) take(d *model.DNSConfig) {
 		if at := new(caddytree.Error); errors.As(err, &at) {
 			name = cmp.Or(d.Maps[at.File], name)
 		}
-		text := fmt.Sprintf("ConfigMap kube-system/%s has an error, so the earlier DNS settings stay in force: %v", name, err)
+		effect := "the earlier DNS settings stay in force"
+		if !a.applied {
+			effect = "DNS answers only for the cluster's own names"
+			a.stopForwarding()
+		}
+
+		text := fmt.Sprintf("ConfigMap kube-system/%s has an error, so %s: %v", name, effect, err)
 		a.problem.Store(&text)
-		a.Log.Warn("dns: the Corefile has an error, so the earlier settings stay in force", "error", err)
+		a.Log.Warn("dns: the Corefile has an error, so "+effect, "error", err)
 		return
 	}
+	a.applied = true
 	a.good.Store(d)
 	a.problem.Store(nil)
+}
+
+// stopForwarding fails closed: the default upstreams would get the names of the Corefile's private zones.
+func (a *Applier) stopForwarding() {
+	settings := a.Defaults
+	settings.Forward = nil
+	if err := a.Server.Configure(settings); err != nil {
+		a.Log.Error("dns: cannot turn forwarding off", "error", err)
+	}
 }
 
 // Problem says what is wrong with the newest Corefile, "" when it is in force.

@@ -482,6 +482,29 @@ func TestABrokenCorefileLeavesTheLastGoodOneInForce(t *testing.T) {
 	}
 }
 
+// The Corefile may send a private zone to its own server, so the default upstreams must not get any name.
+func TestABrokenFirstCorefileForwardsNothing(t *testing.T) {
+	defaults := directive.Settings{Forward: []forward.Rule{host.Resolvers}}
+	f := fake{settings: defaults}
+	a := &Applier{Host: host, Table: &f, Server: &f, Defaults: defaults, Log: discard}
+	publish := func(text string) {
+		s := model.Empty().With(func(e *model.Edit) { e.SetDNS(&model.DNSConfig{Corefile: text}) })
+		if err := a.Publish(t.Context(), s, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	publish(". {\n")
+	if len(f.settings.Forward) > 0 || !strings.Contains(a.Problem(), "only for the cluster's own names") {
+		t.Errorf("with a broken Corefile: forwards to %+v, problem %q", f.settings.Forward, a.Problem())
+	}
+
+	publish(kubeadm)
+	if len(f.settings.Forward) == 0 || a.Problem() != "" {
+		t.Errorf("with a valid Corefile: forwards to %+v, problem %q", f.settings.Forward, a.Problem())
+	}
+}
+
 func TestWhatWasInForceBeforeTheProcessStaysUntilTheAPISaysOtherwise(t *testing.T) {
 	var f fake
 	a := &Applier{Host: host, Table: &f, Server: &f, Log: discard}

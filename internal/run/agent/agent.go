@@ -226,7 +226,7 @@ const drainTime = 20 * time.Second
 func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config {
 	c := node.Config{Node: self, Source: snapshots, Board: a.board, Sockets: a.sockets, Log: a.Log,
 		Metrics:      []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
-		MetricsAddrs: []netip.Addr{a.MetricsAddr}, Warn: a.warn, DNS: a.dns, HealthAtAllAddrs: true, Ready: a.ready,
+		MetricsAddrs: []netip.Addr{a.MetricsAddr}, Warn: a.warn, DNS: a.dns, HealthAtAllAddrs: true, Ready: a.state.err,
 		HealthPort: a.HealthPort, KeepDeadConnections: a.KeepDeadConnections}
 	if a.heartbeat != nil {
 		c.Metrics = append(c.Metrics, a.heartbeat)
@@ -248,17 +248,6 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			Failed: a.api.RecordFailure}
 	}
 	return c
-}
-
-// ready returns the error with which /readyz fails. An agent whose DNS does not answer yet must not get queries.
-func (a *agent) ready() error {
-	if err := a.state.err(); err != nil {
-		return err
-	}
-	if a.dns != nil {
-		return a.dns.Configured()
-	}
-	return nil
 }
 
 func (a *agent) warn(service model.ServiceName, reason, text string) {
