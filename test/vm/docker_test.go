@@ -68,12 +68,16 @@ ip -n lan2 route add default via 192.168.4.1
 nft 'table ip lan2 { chain out { type nat hook postrouting priority 100; ip saddr 192.168.4.2 masquerade; }; }'
 END`
 
-const fetchFromSecondLAN = "sudo nsenter --net=/run/netns/lan2 curl -sS --max-time 5 http://" + guest.Router
+const (
+	curlInSecondLAN    = "sudo nsenter --net=/run/netns/lan2 curl -sS --max-time 3 "
+	fetchFromSecondLAN = curlInSecondLAN + guest.Router
+	fetchUnpublished   = curlInSecondLAN + "$(sudo docker inspect --format '{{.NetworkSettings.IPAddress}}' web)"
+)
 
 func dockerServesAndNothingIsRouted(t *testing.T, m machine) {
 	t.Helper()
 	dockerServes(t, m)
-	m.Run(t, "! "+fetchFromSecondLAN, "timed out|Timeout")
+	m.Run(t, "! "+fetchFromSecondLAN+"; ! "+fetchUnpublished, "(?s)Timeout.*Timeout|timed out.*timed out")
 }
 
 // buildShop builds an image that prints a text. Its first layer is always that of busybox.

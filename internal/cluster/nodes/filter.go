@@ -109,19 +109,35 @@ func betweenNetworks(outside []string) (rules []exprs) {
 	for _, name := range outside { // with br_netfilter, frames within a bridge come here too
 		rules = append(rules, passage{in: name, out: name}.exprs())
 	}
-	for _, end := range []struct{ name, kind nfnl.MetaKey }{{nfnl.MetaIIFName, nfnl.MetaIIFKind},
-		{nfnl.MetaOIFName, nfnl.MetaOIFKind}} {
-		// Other instances filter the packets of their own links.
-		for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} {
-			rules = append(rules, all(throughLinks(end.name, prefix), accept()))
-		}
-		var guest exprs
-		for _, name := range outside {
-			guest = append(guest, throughLink(end.name, nfnl.NotEqual, name)...)
-		}
-		rules = append(rules, all(guest, exprs{nfnl.Meta(end.kind, nfnl.R(0)), nfnl.Lookup(guestSet, nfnl.R(0))}, accept()))
+	rules = append(rules, acceptGuests(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)...)
+
+	// Docker drops what is not for a published port, but only if Docker itself has turned forwarding on.
+	for _, prefix := range dockerBridgePrefixes {
+		toDocker := throughLinks(nfnl.MetaOIFName, prefix)
+		untranslated := nfnl.HasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
+		rules = append(rules, all(toDocker, untranslated, drop()))
 	}
+
+	rules = append(rules, acceptGuests(nfnl.MetaOIFName, nfnl.MetaOIFKind, outside)...)
 	return append(rules, drop())
+}
+
+// dockerBridgePrefixes begin the names of Docker's default bridge, and of the bridges of its further networks.
+var dockerBridgePrefixes = []string{"docker", "br-"}
+
+// acceptGuests accepts packets that have a guest network at one end. name and kind select that end.
+func acceptGuests(name, kind nfnl.MetaKey, outside []string) (rules []exprs) {
+	// Other instances filter the packets of their own links.
+	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} {
+		rules = append(rules, all(throughLinks(name, prefix), accept()))
+	}
+
+	var inside exprs
+	for _, link := range outside {
+		inside = append(inside, throughLink(name, nfnl.NotEqual, link)...)
+	}
+	isGuest := exprs{nfnl.Meta(kind, nfnl.R(0)), nfnl.Lookup(guestSet, nfnl.R(0))}
+	return append(rules, all(inside, isGuest, accept()))
 }
 
 // outsideLinks returns the links that lead outside although their kind is one of guestKinds: a bridge with a network

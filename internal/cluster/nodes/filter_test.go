@@ -160,7 +160,13 @@ func TestNetworksAreJoinedOnlyWhereTheHostJoinedThemBefore(t *testing.T) {
 			expectReached(t, "the internet by the neighbour", tt.joined, s.neighbour, s.Internet,
 				netnstest.InternetAddr, farAddr6)
 			expectReached(t, "the internet by a container", true, s.container, s.Internet, netnstest.InternetAddr, farAddr6)
-			expectReached(t, "a container by the internet", true, s.Internet, s.container, containerAddr, containerAddr6)
+			expectReached(t, "a container by the internet", tt.joined, s.Internet, s.container, containerAddr, containerAddr6)
+
+			// Other programs than Docker expect the host to route into their bridges.
+			netnstest.Run(t, s.Host, "sh", "-ec", `sysctl net.ipv6.conf.docker0.keep_addr_on_down=1
+				ip link set docker0 down; ip link set docker0 name virbr0 up`)
+			netnstest.Settle(t, s.Host)
+			expectReached(t, "a guest by the internet", true, s.Internet, s.container, containerAddr, containerAddr6)
 		})
 	}
 }

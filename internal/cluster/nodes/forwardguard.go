@@ -90,39 +90,31 @@ func guestLinks(host *space, outside []string) (names []string, err error) {
 	return names, err
 }
 
-// laterGuests returns the guest networks of a family that may rely on minato's forwarding: those that are new, or that
-// have a new port. The others have worked without forwarding.
-func laterGuests(guests []guestNetwork, ipv6 bool, original originalState) (names []string) {
-	isOfFamily := func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 }
-	isNew := func(link string) bool { return !slices.Contains(original.links, link) }
-	for _, guest := range guests {
-		if slices.ContainsFunc(guest.addrs, isOfFamily) && slices.ContainsFunc(guest.links(), isNew) {
-			names = append(names, guest.name)
-		}
+// guests returns the guest networks that have an address of a family, and the names from outsideLinks.
+func (f forwarding) guests(ipv6 bool) (guests []guestNetwork, outside []string, err error) {
+	if outside, err = outsideLinks(f.space); err != nil {
+		return nil, nil, err
 	}
-	return names
+	guests, err = guestNetworks(f.space, outside)
+
+	isOfFamily := func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 }
+	guests = slices.DeleteFunc(guests, func(g guestNetwork) bool { return !slices.ContainsFunc(g.addrs, isOfFamily) })
+	return guests, outside, err
 }
 
-// leaveGuard writes the guard of a family if a guest network may need forwarding. It returns the names of these
-// networks; without any, it changes nothing.
-func (f forwarding) leaveGuard(ipv6 bool, original originalState) ([]string, error) {
-	on, err := f.isOn(ipv6)
-	if err != nil || !on {
-		return nil, err
+// laterGuests returns the guest networks that may rely on minato's forwarding: those that are new, or that have a new
+// port. The others have worked without forwarding.
+func laterGuests(guests []guestNetwork, original originalState) (later []guestNetwork) {
+	isNew := func(link string) bool { return !slices.Contains(original.links, link) }
+	for _, guest := range guests {
+		if slices.ContainsFunc(guest.links(), isNew) {
+			later = append(later, guest)
+		}
 	}
-	outside, err := outsideLinks(f.space)
-	if err != nil {
-		return nil, err
-	}
-	guests, err := guestNetworks(f.space, outside)
-	if err != nil {
-		return nil, err
-	}
-	users := laterGuests(guests, ipv6, original)
-	if len(users) == 0 {
-		return nil, nil
-	}
+	return later
+}
 
+func (f forwarding) writeGuard(ipv6 bool, original originalState, outside []string) error {
 	batch := nfnl.NewBatch()
 	t := replaced(batch, nfnl.Table{Family: tableFamily(ipv6), Name: guardTable, Comment: encodeBefore(original.sysctls)})
 	t.saved = true
@@ -130,7 +122,7 @@ func (f forwarding) leaveGuard(ipv6 bool, original originalState) ([]string, err
 	t.setOfNames(guestSet, guestKinds)
 	rules := append([]exprs{all(underWay(), accept())}, betweenNetworks(outside)...)
 	t.chain("forward", "filter", nfnl.Forward, 0, rules...)
-	return users, f.commit(batch)
+	return f.commit(batch)
 }
 
 func (o originalState) record(t table) {
@@ -195,20 +187,34 @@ func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
 }
 
 // guardNotice tells the user why forwarding stays on, and how to restore the original state.
-func guardNotice(ipv6 bool, users []string, original originalState) Notice {
+func guardNotice(ipv6 bool, users []guestNetwork, original originalState) *Notice {
 	var settings []string
 	for _, s := range original.sysctls {
 		settings = append(settings, s.Name+"="+s.Before)
 	}
 
-	version := "IPv4"
-	if ipv6 {
-		version = "IPv6"
+	family := tableFamily(ipv6)
+	return &Notice{
+		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it. The nftables table %s keeps this machine "+
+			"from routing between its other networks. To turn forwarding off, also for %[2]s", family.Label(),
+			joinNames(users), guardTable),
+		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), family, guardTable),
 	}
-	return Notice{
-		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it; the nftables table %s keeps this machine "+
-			"from routing between its other networks", version, strings.Join(users, " and "), guardTable),
-		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), tableFamily(ipv6),
-			guardTable),
+}
+
+// offNotice names the older guest networks. Their program may have been restarted while minato's forwarding was on.
+func offNotice(ipv6 bool, guests []guestNetwork) *Notice {
+	if len(guests) == 0 {
+		return nil
 	}
+	return &Notice{Problem: fmt.Sprintf("%s forwarding is off again, as it was before. If %s has come to need it, "+
+		"restart its program", tableFamily(ipv6).Label(), joinNames(guests))}
+}
+
+func joinNames(guests []guestNetwork) string {
+	var names []string
+	for _, guest := range guests {
+		names = append(names, guest.name)
+	}
+	return strings.Join(names, " or ")
 }

@@ -3,6 +3,7 @@
 package nodes
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -132,7 +133,8 @@ func TestOnlyANewGuestNetworkKeepsForwardingOn(t *testing.T) {
 				t.Errorf("the forwarding of IPv4 and IPv6 is %s, want %s", got, c.want)
 			}
 			kept := strings.Count(c.want, "1")
-			if guards := strings.Count(rules(t, w.Host), guardTable); guards != kept || len(notices) != kept {
+			said := strings.Count(fmt.Sprint(notices), "stays on")
+			if guards := strings.Count(rules(t, w.Host), guardTable); guards != kept || said != kept {
 				t.Errorf("%d guards and the notices %v, want %d of each", guards, notices, kept)
 			}
 		})
@@ -184,4 +186,28 @@ func TestASavedCopyOfTheGuardLoadsAndDoesNothing(t *testing.T) {
 		t.Errorf("Delete says %v", notices)
 	}
 	expectReached(t, "the neighbour by the internet", true, s.Internet, s.neighbour, neighbourAddr, neighbourAddr6)
+}
+
+func TestTheLANReachesOnlyThePublishedPortsOfDockerAfterDelete(t *testing.T) {
+	t.Parallel()
+	var c Config
+	s, _ := newStreetWithoutDocker(t, &c)
+	n := up(t, c)
+	s.shell(t, startDocker+"; iptables -t nat -A PREROUTING -p tcp --dport 8080 -j DNAT --to "+containerAddr+":80")
+	down(t, n)
+
+	netnstest.ServeTCP(t, s.container, "web", containerAddr+":80")
+	netnstest.MustAsk(t, s.Internet, "tcp", netnstest.HostAddr+":8080")
+	expectReached(t, "an unpublished port by the internet", false, s.Internet, s.container, containerAddr)
+}
+
+// Docker may have been restarted in the meantime, without a container so far.
+func TestDeleteNamesAnOlderGuestNetworkThatLosesForwarding(t *testing.T) {
+	var c Config
+	newStreet(t, &c)
+	notices := down(t, up(t, c))
+	if len(notices) != 2 || !strings.Contains(notices[0].Problem, "off again") ||
+		!strings.Contains(notices[0].Problem, "docker0") {
+		t.Errorf("Delete says %v", notices)
+	}
 }

@@ -160,7 +160,7 @@ func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
 }
 
 // restore restores the original parameters of both families, unless something still needs forwarding. The notices are
-// about guest networks that do.
+// about guest networks.
 func (f forwarding) restore(j *journal) (notices []Notice, err error) {
 	for _, ipv6 := range []bool{false, true} {
 		notice, err := f.restoreFamily(j, ipv6)
@@ -187,26 +187,40 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		return nil, nil
 	}
 
-	// The guard comes first: a younger instance cannot tell that a guest network is new.
-	users, err := f.leaveGuard(ipv6, original)
+	on, err := f.isOn(ipv6)
 	if err != nil {
 		return nil, err
+	}
+	guests, outside, err := f.guests(ipv6)
+	if err != nil {
+		return nil, err
+	}
+	if !on {
+		guests = nil // the user has turned it off
+	}
+
+	// The guard is written even if another instance stays: a younger one cannot tell that a guest network is new.
+	users := laterGuests(guests, original)
+	if len(users) > 0 {
+		if err := f.writeGuard(ipv6, original, outside); err != nil {
+			return nil, err
+		}
 	}
 	others, err := f.otherInstances(ipv6)
 	if err != nil || len(others) > 0 {
 		return nil, err
 	}
 	if len(users) > 0 {
-		return new(guardNotice(ipv6, users, original)), nil
+		return guardNotice(ipv6, users, original), nil
 	}
 
 	if err := f.ns.Do(func() error { return putBack(original.sysctls) }); err != nil {
 		return nil, err
 	}
 	if guarded {
-		return nil, f.deleteGuard(ipv6)
+		err = f.deleteGuard(ipv6)
 	}
-	return nil, nil
+	return offNotice(ipv6, guests), err
 }
 
 // putBack restores parameters in the namespace of the calling thread, except those that were changed since. If that is

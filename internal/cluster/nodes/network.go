@@ -144,7 +144,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 // that is incomplete or was left by a crash. Of cfg, it needs only Name, StateDir and HostNetns. It continues after an
 // error and returns all errors; then the journal stays, and Delete can be called again.
 //
-// The notices say what stays on the host for other programs, with the command that undoes it.
+// The notices say what happens to the forwarding that other programs may need. Not all of them have a command.
 func Delete(ctx context.Context, cfg Config) ([]Notice, error) {
 	host, err := openHost(cfg)
 	if err != nil {

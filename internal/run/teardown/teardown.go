@@ -222,7 +222,11 @@ func Remove(ctx context.Context, inst instance.Instance, p *progress.Progress) e
 		p.Step("network", func() error {
 			notices, err := nodes.Delete(ctx, nodes.Config{Name: inst.Name, StateDir: inst.StateDir, Log: log})
 			for _, n := range notices {
-				p.Say("  note: %s.\n  To undo this, run as root: %s", n.Problem, n.Command)
+				if n.Command == "" {
+					p.Say("  note: %s", n.Problem)
+				} else {
+					p.Say("  note: %s, run as root: %s", n.Problem, n.Command)
+				}
 			}
 			return err
 		}),
