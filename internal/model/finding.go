@@ -118,3 +118,6 @@ func (all Findings) Texts() (texts []string) {
 
 // KindAnnotation is the kind of a Cause that is one of minato's own annotations. Its name is the key.
 const KindAnnotation = "annotation"
+
+// KindCanaryBehavior is the kind of a Cause that is the annotation affinity-canary-behavior on a main Ingress.
+const KindCanaryBehavior = "affinity-canary-behavior"

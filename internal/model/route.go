@@ -169,7 +169,7 @@ type Affinity struct {
 	MaxAge                         int  // seconds; 0: until the browser ends
 	Secure                         bool // also over plain HTTP
 	FollowFailure                  bool // the cookie changes if the backend cannot be reached
-	IgnoreInCanary                 bool // the choice between main Ingress and canary is made for each request
+	IgnoreInCanary                 bool // only the main backend has sessions; the plan sets it for Canary.IgnoreAffinity
 }
 
 // Upstream says how the proxy talks to the backends. It is comparable: connections are shared where it is the same.
@@ -229,6 +229,11 @@ type Canary struct {
 	HeaderPattern string // a regular expression
 	Cookie        string // with the value "always" or "never"
 	Weight, Total int
+
+	// IgnoreAffinity says that its responses start no session, although the main Ingress has an Affinity.
+	IgnoreAffinity bool
+	// Ignored has the keys of its annotations that have no effect, because it inherits the settings of the main Ingress.
+	Ignored []string
 }
 
 // Idle reports whether the canary asks for no requests at all.

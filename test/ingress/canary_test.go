@@ -440,3 +440,110 @@ func TestAMissingServiceIsReportedOnlyForTheMainIngress(t *testing.T) {
 
 	r.wantFindings("storefront BackendMissing")
 }
+
+func TestALegacyCanaryStartsNoSession(t *testing.T) {
+	main := storefront("shop", "affinity=cookie")
+	canary := argoCanary(main, "web", "canary-weight=100", "canary-by-header=X-Canary", "affinity-canary-behavior=legacy")
+	r := startRelease(t, shopServices, main, canary)
+
+	response, body := r.send(http.MethodGet, "http://shop.test/")
+	if cookie := response.Header.Get("Set-Cookie"); cookie != "" || !strings.HasPrefix(body, "shop/web-canary ") {
+		t.Errorf("got %q with the cookie %q, want the canary without a cookie", body, cookie)
+	}
+
+	response, _ = r.send(http.MethodGet, "http://shop.test/", "X-Canary: never")
+	session, _, _ := strings.Cut(response.Header.Get("Set-Cookie"), ";")
+	r.wantAll("shop/web", "http://shop.test/", "Cookie: "+session)
+	r.wantFindings()
+}
+
+func TestCanaryBehaviorHasNoEffectOnAMainIngress(t *testing.T) {
+	main := storefront("shop", "affinity=cookie", "affinity-canary-behavior=legacy")
+	r := startRelease(t, shopServices, main, argoCanary(main, "web", "canary-by-header=X-Canary"))
+
+	response, _ := r.send(http.MethodGet, "http://shop.test/", "X-Canary: always")
+	session, _, _ := strings.Cut(response.Header.Get("Set-Cookie"), ";")
+	r.wantAll("shop/web-canary", "http://shop.test/", "Cookie: "+session)
+	r.wantFindings("storefront ValueInvalid")
+	r.wantDiffering()
+}
+
+func TestACanaryInheritsTheSettingsOfItsMainIngress(t *testing.T) {
+	for _, annotations := range []string{"auth-type=digest auth-secret=users", "auth-type=basic auth-secret=missing",
+		"whitelist-source-range=10.9.0.0/16", "enable-modsecurity=true", "permanent-redirect=https://new.test"} {
+		t.Run(annotations, func(t *testing.T) {
+			main := storefront("shop")
+			canary := argoCanary(main, "web", "canary-weight=100")
+			annotate(canary, strings.Fields(annotations)...)
+			r := startRelease(t, shopServices, main, canary)
+
+			r.wantRoute("shop/web-canary", "shop.test", "/")
+			r.wantFindings("web-storefront-canary SettingIgnored")
+			r.wantDiffering()
+		})
+	}
+}
+
+func TestCopiedAnnotationsAreReportedOnlyForTheMainIngress(t *testing.T) {
+	for annotations, want := range map[string][]string{
+		"whitelist-source-range=10.9.0.0/16":              nil,
+		"affinity=cookie affinity-canary-behavior=legacy": nil,
+		"proxy-body-size=lots":                            {"storefront ValueInvalid"},
+		"auth-type=digest auth-secret=users":              {"storefront Closed"},
+	} {
+		t.Run(annotations, func(t *testing.T) {
+			main := storefront("shop", strings.Fields(annotations)...)
+			startRelease(t, shopServices, main, flaggerCanary(main, "api", "canary-weight=100")).wantFindings(want...)
+		})
+	}
+}
+
+func TestClientCertificatesOfACanaryStillCloseItsHost(t *testing.T) {
+	main := storefront("shop")
+	r := startRelease(t, shopServices, main, argoCanary(main, "web", "auth-tls-secret=shop/missing"))
+
+	r.wantAll("503 Service Unavailable", "http://shop.test/")
+	r.wantFindings("storefront Closed", "web-storefront-canary Closed")
+}
+
+func TestACanaryHashesByItsOwnKey(t *testing.T) {
+	main := storefront("shop", "upstream-hash-by=$request_uri")
+	r := startRelease(t, "shop/web shop/api", main,
+		argoCanary(main, "web", "canary-weight=100", "upstream-hash-by=$http_x_user"))
+	r.serve("shop/web-canary", 4)
+	for deadline := time.Now().Add(wait); r.count(1, "http://shop.test/")["shop/web-canary"] == 0; {
+		if time.Now().After(deadline) {
+			t.Fatal("the canary gets no requests")
+		}
+	}
+
+	pods := map[string]bool{}
+	for n := range 30 {
+		_, body := r.send(http.MethodGet, fmt.Sprint("http://shop.test/", n), "X-User: ann")
+		pod, _, _ := strings.Cut(body, ":")
+		pods[pod] = true
+	}
+	if len(pods) != 1 {
+		t.Errorf("one user reaches %v", pods)
+	}
+	r.wantFindings()
+}
+
+func TestACanaryOfARedirectIsReported(t *testing.T) {
+	main := storefront("shop", "permanent-redirect=https://new.test")
+	r := startRelease(t, shopServices, main, argoCanary(main, "web", "canary-weight=50"))
+
+	r.wantFindings("web-storefront-canary CanaryUnused")
+	r.wantDiffering() // ingress-nginx redirects too
+}
+
+func TestTheAdviceForAMissingCanaryServiceKeepsTheCanary(t *testing.T) {
+	main := storefront("shop")
+	r := startRelease(t, "shop/web shop/api", main, argoCanary(main, "api", "canary-weight=20"))
+
+	findings := check.Run(r.explainWorld(), "shop").Findings
+	if len(findings) != 1 || !strings.Contains(findings[0].Reason, "go to the backend of the main Ingress") ||
+		!strings.HasPrefix(findings[0].Advice[0], "create the Service") {
+		t.Errorf("explain --all finds %+v", findings)
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"minato/internal/inspect/explain/question"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/route/ingress"
 	"minato/internal/text/plural"
 )
 
@@ -28,10 +29,11 @@ type graph struct {
 	// aliases has the objects that are drawn as another one: a workload as its Service, and the Service in front of a
 	// Gateway as that Gateway.
 	aliases map[model.ObjectRef]*Box
+	routes  *route.Plan // nil until canaryPaths needs it
 }
 
 func newGraph(s *model.Snapshot, found findings, f filter, seen traffic) *graph {
-	g := &graph{s, found, f, map[string]*Box{}, map[[2]string]*Edge{}, map[model.ObjectRef]*Box{}}
+	g := &graph{s, found, f, map[string]*Box{}, map[[2]string]*Edge{}, map[model.ObjectRef]*Box{}, nil}
 	for gateway := range s.GatewayAPI.Gateways.Values() {
 		if gateway.Class != "" { // one without a class is made up
 			g.addGateway(gateway)
@@ -190,12 +192,23 @@ func (g *graph) enter(from, b *Box, backends Outcome, ask Question) {
 	g.connect(from, b, "", e)
 }
 
+// canaryPaths asks the route plan about a canary. Planning is expensive, so a cluster without canaries is spared it.
+func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
+	if i.Canary == nil {
+		return nil
+	}
+	if g.routes == nil {
+		g.routes = route.New(g.snapshot.On(new(model.Node)))
+	}
+	return g.routes.CanaryPaths(i)
+}
+
 func (g *graph) addIngress(i *model.Ingress) {
 	b := g.box(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.found.ingresses[i.Name])
 	g.finds(b, func() bool { _, found := ingressOf(i, g.filter.text); return found })
 	worst := Passes
 	b.Question = Question{From: explain.FromLAN, To: "ingress/" + i.Name.String()}
-	eachPath(i, func(rule, host, path string, backend model.IngressBackend) {
+	eachPath(i, g.canaryPaths(i), func(rule, host, path string, backend model.IngressBackend) {
 		if backend.Service == "" || backend.PortName == cause.ByAnnotation {
 			return
 		}

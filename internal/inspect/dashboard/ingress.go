@@ -8,6 +8,7 @@ import (
 
 	"minato/internal/inspect/explain/question"
 	"minato/internal/model"
+	"minato/internal/route/ingress"
 )
 
 // Ingress is one Ingress with its paths, a Gateway with its listeners, or a route with its rules.
@@ -37,7 +38,7 @@ func ingressOf(i *model.Ingress, text string) (out Ingress, found bool) {
 	}
 	out.Addrs = append(out.Addrs, i.Hostnames...)
 	whole := contains(text, i.Name.String(), i.Class) || contains(text, out.Addrs...)
-	eachPath(i, func(rule, host, path string, b model.IngressBackend) {
+	eachPath(i, nil, func(rule, host, path string, b model.IngressBackend) {
 		switch {
 		case !whole && !contains(text, rule, b.String()):
 		case len(out.Routes) == MaxRoutes:
@@ -49,14 +50,18 @@ func ingressOf(i *model.Ingress, text string) (out Ingress, found bool) {
 	return out, whole || len(out.Routes) > 0
 }
 
-// eachPath calls add for the paths of an Ingress, and for its default backend.
-func eachPath(i *model.Ingress, add func(rule, host, path string, b model.IngressBackend)) {
+// eachPath calls add for the paths of an Ingress, and for its default backend. Given the paths of a canary, it skips
+// the parts that are only copied from the main Ingress.
+func eachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
+	add func(rule, host, path string, b model.IngressBackend)) {
 	for _, r := range i.Rules {
 		for _, p := range r.Paths {
-			add(cmp.Or(r.Host, "*")+p.Path, r.Host, p.Path, p.Backend)
+			if !ingress.IsCopy(canaryPaths, r.Host, p) {
+				add(cmp.Or(r.Host, "*")+p.Path, r.Host, p.Path, p.Backend)
+			}
 		}
 	}
-	if i.Default != nil {
+	if i.Default != nil && len(canaryPaths) == 0 {
 		host := ""
 		if len(i.Rules) > 0 {
 			host = i.Rules[0].Host

@@ -377,3 +377,24 @@ func TestTheMapDrawsTheCallsOfWorkloadsWithoutAnyConnection(t *testing.T) {
 		}
 	})
 }
+
+func TestTheMapLeavesOutTheCopiedPathsOfACanary(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.service(name("api-canary"), "10.1.0.5")
+		storefront := func(ingress, api string, canary *model.Canary) *model.Ingress {
+			web := model.IngressBackend{Service: "web", Port: 80}
+			return &model.Ingress{Name: name(ingress), Served: true, Canary: canary, Default: &web,
+				Rules: []model.IngressRule{{Host: "shop.test", Paths: []model.IngressPath{
+					{Path: "/", Backend: web},
+					{Path: "/api", Backend: model.IngressBackend{Service: api, Port: 80}},
+				}}}}
+		}
+		s.snapshot = s.snapshot.With(func(e *model.Edit) {
+			e.SetIngress(storefront("main", "api", nil))
+			e.SetIngress(storefront("next", "api-canary", &model.Canary{Weight: 10, Total: 100}))
+		})
+
+		s.expect("", "Ingress main > Service api passes", "Ingress main > Service web passes",
+			"Ingress next > Service api-canary passes", "outside > Ingress main passes", "outside > Ingress next passes")
+	})
+}

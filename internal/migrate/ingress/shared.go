@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"reflect"
 	"slices"
 
 	"minato/internal/model"
@@ -67,7 +68,9 @@ func (s *successor) splits() map[place]split {
 		for _, p := range s.plan.CanaryPaths(i) {
 			if i.Adopted && !p.Copied {
 				namespace := i.Name.Namespace
-				splits[place{namespace, p.Host, p.Path}] = split{i.Name, *i.Canary, backend{namespace, p.Backend}}
+				canary := *i.Canary
+				canary.Ignored = nil // they do not change the split
+				splits[place{namespace, p.Host, p.Path}] = split{i.Name, canary, backend{namespace, p.Backend}}
 			}
 		}
 	}
@@ -96,7 +99,7 @@ func (s *successor) backendUses(splits map[place]split) map[backend][]backendUse
 func haveSameSettings(all []backendUse) bool {
 	first := all[max(0, slices.IndexFunc(all, func(u backendUse) bool { return u.Policy().Affinity != nil }))]
 	for _, u := range all {
-		sameCanary := u.split.canary == first.split.canary && u.split.backend == first.split.backend
+		sameCanary := reflect.DeepEqual(u.split.canary, first.split.canary) && u.split.backend == first.split.backend
 		sameHash := slices.Equal(u.Policy().HashBy, first.Policy().HashBy)
 		sameCookie := u.Policy().Affinity == nil || *u.Policy().Affinity == *first.Policy().Affinity
 		if !sameCanary || !sameHash || !sameCookie {

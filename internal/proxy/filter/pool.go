@@ -40,7 +40,11 @@ func choosePool(x *exchange) bool {
 		}
 	}
 	pools := x.routes.Pools
-	if x.pool = pools.Get(b.ReadyPool(func(n table.PoolName) bool { return pools.Get(n).Ready() })); x.pool.Ready() {
+	x.pool = pools.Get(b.ReadyPool(func(n table.PoolName) bool { return pools.Get(n).Ready() }))
+	if x.pool.Ready() {
+		if x.share != nil && len(x.share.HashBy) > 0 && x.pool == pools.Get(b.Pool) { // a canary with its own hash
+			x.call.Hashed, x.call.Key = true, x.expand(x.share.HashBy)
+		}
 		return false
 	}
 	if instead := pools.Get(x.rule.ErrorPool.OrZero()); x.policy.DefaultBackend.Service != "" && instead.Ready() {
@@ -54,11 +58,16 @@ func choosePool(x *exchange) bool {
 // sessionBackend returns the backend with the endpoint of the client's session, which comes before the weights; nil if
 // there is none.
 func (x *exchange) sessionBackend() *table.Backend {
-	if x.call.ID == "" || x.policy.Affinity.IgnoreInCanary {
+	if x.call.ID == "" {
 		return nil
 	}
-	for i := range x.rule.Backends {
-		if b := &x.rule.Backends[i]; b.Status == 0 && x.routes.Pools.Get(b.Pool).Has(x.call.ID) {
+
+	backends := x.rule.Backends
+	if x.policy.Affinity.IgnoreInCanary && len(backends) > 1 {
+		backends = backends[:1]
+	}
+	for i := range backends {
+		if b := &backends[i]; b.Status == 0 && x.routes.Pools.Get(b.Pool).Has(x.call.ID) {
 			return b
 		}
 	}

@@ -8,6 +8,10 @@ func keepSession(x *exchange) {
 	if a == nil || x.source != fromBackend || x.failure != 0 {
 		return
 	}
+	if a.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.Pool()) {
+		return
+	}
+
 	have, id := x.call.ID, x.call.Endpoint.ID
 	if have == id || x.pool.Has(have) && !a.FollowFailure {
 		return

@@ -3,9 +3,11 @@ package ingress
 import (
 	"regexp"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 	"minato/internal/route/table"
+	"minato/internal/text/plural"
 )
 
 // CanaryPath is a path of a canary Ingress for which a main Ingress has a rule.
@@ -36,6 +38,26 @@ func (c *Compiled) CanaryPaths(i *model.Ingress) []CanaryPath {
 		seen[key] = true
 	}
 	return paths
+}
+
+// IsCopy reports whether a path of a canary only repeats that of a main Ingress.
+func IsCopy(canaryPaths []CanaryPath, host string, path model.IngressPath) bool {
+	return slices.ContainsFunc(canaryPaths, func(p CanaryPath) bool {
+		return p.Copied && p.Host == host && p.IngressPath == path
+	})
+}
+
+// hasCanaryWithoutAffinity reports whether a canary of a main Ingress has affinity-canary-behavior: legacy.
+func (c *Compiled) hasCanaryWithoutAffinity(main *model.Ingress) bool {
+	splitsMain := func(p CanaryPath) bool { return p.Main == main.Name && !p.Copied }
+	for key := range hostKeys(main) {
+		for _, i := range c.naming(key) {
+			if isCanary(i) && i.Canary.IgnoreAffinity && slices.ContainsFunc(c.CanaryPaths(i), splitsMain) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // hasOnlyCopies reports whether a canary has paths, and all of them name the backends of main Ingresses.
@@ -131,10 +153,38 @@ func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
 	case len(main.Backends) > 1:
 		h.note(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
 			p.Path, h.title(), main.Backends[1].Source.ObjectName))
-	case main.Policy.Answer == nil:
+	case main.Policy.Answer != nil:
+		answer := main.Policy.Answer
+		unused := model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because Ingress %s "+
+			"answers them with status %d, without a backend", p.Path, h.title(), main.Source.ObjectName, answer.Status)
+		h.note(i.Name, unused.SharedIf(!answer.Late))
+	default:
 		h.split(main, i, pool)
 		h.recordCanary(i, CanaryPath{IngressPath: p, Main: main.Source.ObjectName})
+		h.reportIgnored(i, main.of)
 	}
+}
+
+// reportIgnored names the annotations of a canary that have no effect. It leaves out those with the value of the main
+// Ingress, because Flagger copies them all.
+func (h *host) reportIgnored(canary, main *model.Ingress) {
+	if canary.Written == nil || main.Written == nil {
+		return
+	}
+
+	var differing []string
+	for _, key := range canary.Canary.Ignored {
+		if canary.Written.Annotations[key] != main.Written.Annotations[key] {
+			differing = append(differing, key)
+		}
+	}
+	if len(differing) == 0 {
+		return
+	}
+
+	ignored := model.SettingIgnored.Sharedf("annotations without effect, because a canary inherits the settings of "+
+		"its main Ingress %s: %s", main.Name, strings.Join(plural.Few(differing, model.MaxWarnings), ", "))
+	h.note(canary.Name, ignored.CausedBy("Ingress", main.Name))
 }
 
 // mainRule returns the rule for the same requests as a path of a canary, or nil. valid is false if the path matches no
@@ -166,10 +216,25 @@ func (r *report) recordCanary(i *model.Ingress, p CanaryPath) {
 // backends as well, because a client with a session stays at its endpoint.
 func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) {
 	c, mainPool := canary.Canary, main.Pool()
+	if c.IgnoreAffinity && main.Policy.Affinity != nil {
+		affinity := *main.Policy.Affinity
+		affinity.IgnoreInCanary = true
+		main.changePolicy(func(p *model.RoutePolicy) { p.Affinity = &affinity })
+	}
+
+	// The canary's own annotations choose among its endpoints.
+	var policy *model.RoutePolicy
+	if hashBy := canary.Policy().HashBy; len(hashBy) > 0 {
+		policy = &model.RoutePolicy{HashBy: hashBy}
+	}
+	if canary.Policy().Upstream.ClusterIP {
+		pool.Upstream.ClusterIP = true
+	}
+
 	total := max(c.Total, 1)
 	backends := func(weight int) []table.Backend {
 		return []table.Backend{{Pool: mainPool, Weight: total - weight, Source: main.Source},
-			{Pool: pool, Weight: weight, Source: Ref(canary.Name), Fallback: mainPool.OrNil()}}
+			{Pool: pool, Weight: weight, Source: Ref(canary.Name), Fallback: mainPool.OrNil(), Policy: policy}}
 	}
 	main.Backends = backends(min(c.Weight, total))
 	wish := func(when table.Condition, weight int) {

@@ -3,6 +3,7 @@ package ingress
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"minato/internal/model"
 	"minato/internal/route/table"
@@ -20,9 +21,20 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 		return Report{}
 	}
 	out := Report{Findings: slices.Clone(i.Findings)}
-	if i.Served && i.Protection().Wanted() {
-		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(i.Protection(), false).String()))
+	out.Findings = slices.DeleteFunc(out.Findings, func(f model.Finding) bool {
+		// Flagger users must set the annotation on the main Ingress, from which Flagger copies it.
+		return f.Cause.Kind == model.KindCanaryBehavior && c.hasCanaryWithoutAffinity(i)
+	})
+
+	switch protection := i.Protection(); {
+	case !i.Served || !protection.Wanted():
+	case !isCanary(i) || closesWholeHost(i) || i.Server.VerifiesBackends:
+		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(protection, false).String()))
+	case len(protection.Annotations) > 0:
+		out.Findings.Add(model.SettingIgnored.Findingf("annotations that cannot be applied, and do not close a canary: %s",
+			strings.Join(protection.Annotations, ", ")))
 	}
+
 	for key := range hostKeys(i) {
 		if host, _ := c.reports.Get(key); host != nil {
 			out.Findings = append(out.Findings, host.findings[i.Name]...)

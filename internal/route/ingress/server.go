@@ -10,10 +10,15 @@ import (
 // This file has the annotations that ingress-nginx writes into the server block of a host. They count for the paths of
 // all its Ingresses.
 
-// closeHost extends protection of a whole host, such as client certificates, to its other rules. Of a canary,
-// ingress-nginx ignores snippets, but not certificates.
+// closesWholeHost reports whether an Ingress closes all paths of its hosts. Of a canary, ingress-nginx ignores
+// snippets, but not certificates.
+func closesWholeHost(i *model.Ingress) bool {
+	return i.Protection().Hosts && (i.Canary == nil || i.Server.ClientCertificates)
+}
+
+// closeHost extends protection of a whole host, such as client certificates, to its other rules.
 func (h *host) closeHost(i *model.Ingress) {
-	whole := i.Protection().Hosts && (i.Canary == nil || i.Server.ClientCertificates)
+	whole := closesWholeHost(i)
 	if !whole && !i.Server.VerifiesBackends {
 		return
 	}

@@ -175,6 +175,27 @@ func ignoredByNginx(annotations map[string]string, known map[string]bool, class 
 	return ignored
 }
 
+// ignoredOnCanary returns the keys, as they are written, of the annotations for ingress controllers that have no effect
+// on a canary. It adds them to known.
+func ignoredOnCanary(annotations map[string]string, known map[string]bool, class *nginx.Global) (ignored []string) {
+	for key, value := range annotations {
+		_, forController := demanded(key, value)
+		if !forController || nginx.AppliesToCanary(key) {
+			continue
+		}
+		known[key] = true
+
+		name, usual := strings.CutPrefix(key, nginx.Prefix)
+		if usual && class != nil && class.Flags.AnnotationsPrefix != "" { // see withUsualPrefix
+			key = class.Flags.AnnotationsPrefix + name
+		}
+		ignored = append(ignored, key)
+	}
+
+	slices.Sort(ignored)
+	return ignored
+}
+
 // Protects reports whether an annotation asks some controller to keep requests out.
 func Protects(key, value string) bool {
 	kind, _ := demanded(key, value)

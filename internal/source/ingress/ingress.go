@@ -145,6 +145,10 @@ func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
 	out.Server, out.Overrides = serverSettings(all), overrides(all)
 	out.Server.Snippet = n.Server
 	n.Read[enableGlobalAuth] = out.Overrides.NoGlobalAuth
+	if n.Canary != nil {
+		n.Canary.Ignored = ignoredOnCanary(all, n.Read, class)
+	}
+
 	var unsupported []string
 	useless := ignoredByNginx(all, n.Read, class)
 	for _, name := range demandsOf(out, all, n.Read) {

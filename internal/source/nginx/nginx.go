@@ -7,7 +7,8 @@
 // The files, in reading order:
 //
 //	nginx.go      the settings of an Ingress, and the readers of simple values
-//	route.go      paths, redirects, headers, backends and canaries
+//	route.go      paths, redirects, headers and backends
+//	canary.go     canaries, and the annotations that they inherit
 //	access.go     who may send requests, and how many
 //	ranges.go     lists of addresses
 //	users.go      files of passwords (descrypt.go)
@@ -53,7 +54,8 @@ type Settings struct {
 // ReadFor reads all annotations of an Ingress in a namespace, for a class that was taken over or, if class is nil, for
 // one of minato's own. Those that are not in Settings.Read are not known to this package.
 func ReadFor(class *Global, namespace string, annotations map[string]string) Settings {
-	r := reader{class: class, namespace: namespace, annotations: annotations, Settings: Settings{Read: map[string]bool{}}}
+	r := reader{class: class, namespace: namespace, Settings: Settings{Read: map[string]bool{}}}
+	r.annotations = effectiveAnnotations(annotations)
 	r.readAuthVariables()
 	r.paths()
 	r.redirects()
@@ -70,6 +72,8 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 	r.access()
 	r.Policy.Unlogged = !r.flagOr("enable-access-log", true)
 	r.snippets()
+
+	r.annotations = annotations // ingress-nginx may drop a canary for a value that it would never use
 	r.restricted()
 	r.refusedValues()
 	return r.Settings

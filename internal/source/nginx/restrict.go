@@ -35,6 +35,9 @@ func (r *reader) restricted() {
 		if at := slices.IndexFunc(r.class.blockedWords, has); ours && at >= 0 {
 			r.close(name, "annotation-value-word-blocklist forbids %.50q", r.class.blockedWords[at])
 		}
+		if r.mainDecides(name) {
+			continue
+		}
 		if ours && r.class.noSnippets && slices.Contains(snippetNames, name) && r.text(name) != "" {
 			r.problem(name, `minato applies it, but ingress-nginx does not without %s: "true"`, allowSnippets)
 			r.Findings[len(r.Findings)-1].Code = model.SnippetForbidden

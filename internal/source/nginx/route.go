@@ -3,7 +3,6 @@ package nginx
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"minato/internal/model"
-	"minato/internal/text/redact"
 )
 
 const (
@@ -277,9 +275,8 @@ func (r *reader) affinity() {
 	a := &model.Affinity{
 		Cookie: r.text("session-cookie-name"), Path: r.text("session-cookie-path"), Domain: r.text("session-cookie-domain"),
 		SameSite: r.option("session-cookie-samesite", "", "None", "Lax", "Strict"), Secure: r.flag("session-cookie-secure"),
-		MaxAge:         r.number("session-cookie-max-age", maxSeconds, r.number("session-cookie-expires", maxSeconds, 0)),
-		FollowFailure:  r.flag("session-cookie-change-on-failure"),
-		IgnoreInCanary: r.option("affinity-canary-behavior", "sticky", "legacy") == "legacy",
+		MaxAge:        r.number("session-cookie-max-age", maxSeconds, r.number("session-cookie-expires", maxSeconds, 0)),
+		FollowFailure: r.flag("session-cookie-change-on-failure"),
 	}
 	r.satisfied("session-cookie-conditional-samesite-none")
 	if kind == "" {
@@ -299,21 +296,4 @@ func (r *reader) affinity() {
 	}
 	a.Cookie = cmp.Or(a.Cookie, "INGRESSCOOKIE")
 	r.Policy.Affinity = a
-}
-
-func (r *reader) canary() {
-	c := &model.Canary{
-		Header: r.text("canary-by-header"), HeaderValue: r.text("canary-by-header-value"),
-		HeaderPattern: r.text("canary-by-header-pattern"), Cookie: r.text("canary-by-cookie"),
-		Total: max(100, r.number("canary-weight-total", 1<<30, 100)),
-	}
-	c.Weight = min(r.number("canary-weight", math.MaxInt32, 0), c.Total)
-	if !r.flag("canary") {
-		return
-	}
-	if _, err := regexp.Compile(c.HeaderPattern); err != nil {
-		r.problem("canary-by-header-pattern", "%s", redact.ParseError(err))
-		c.Header, c.HeaderPattern = "", ""
-	}
-	r.Canary = c
 }

@@ -111,7 +111,12 @@ func (r *reader) refusedValues() {
 		if value := r.annotations[key]; at < 0 || value == "" || validations[at].accepts(value) || r.idle(name) {
 			continue
 		}
-		if does := validations[at].reaction; does != ignores || !slices.Contains(r.reported, name) {
+
+		does := validations[at].reaction
+		if does != drops && r.mainDecides(name) {
+			continue
+		}
+		if does != ignores || !slices.Contains(r.reported, name) {
 			r.problem(name, "unlike minato, ingress-nginx 1.15 %s", does)
 		}
 	}

@@ -33,7 +33,7 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 	redirects := i.Policy().Answer != nil && len(i.Policy().Answer.Location) > 0 // the API demands backends all the same
 	for r, rule := range i.Rules {
 		for p, path := range rule.Paths {
-			if isCopy(canaryPaths, rule.Host, path) {
+			if ingress.IsCopy(canaryPaths, rule.Host, path) {
 				continue // the main Ingress has its findings
 			}
 			if !redirects {
@@ -49,7 +49,7 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 		c.ingressNotes(i, all)
 	}
 	c.unchecked(c.Ingresses().UnreadFor(i).Texts()...)
-	if why := c.Ingresses().AuthFailure(i.Policy()); why != "" && i.Served {
+	if why := c.Ingresses().AuthFailure(i.Policy()); why != "" && i.Served && i.Canary == nil {
 		c.found(model.AuthUnreachable, Broken, "Ingress", i.Name, "metadata.annotations", "its requests get error 500: "+why)
 	}
 	for k, t := range i.TLS {
@@ -63,13 +63,6 @@ func (c ingressCheck) ingress(i *model.Ingress) {
 			}
 		}
 	}
-}
-
-// isCopy reports whether a path of a canary only repeats that of a main Ingress.
-func isCopy(canaryPaths []ingress.CanaryPath, host string, path model.IngressPath) bool {
-	return slices.ContainsFunc(canaryPaths, func(p ingress.CanaryPath) bool {
-		return p.Copied && p.Host == host && p.IngressPath == path
-	})
 }
 
 // mainOf returns the Ingress whose annotations say how the proxy talks to a backend of i. For a canary, that is its
@@ -122,6 +115,9 @@ func (c ingressCheck) ingressBackend(i *model.Ingress, b model.IngressBackend, f
 	name := model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service}
 	switch problem := route.BackendProblem(c.Snapshot, i, b); {
 	case b.PortName == cause.ByAnnotation:
+	case problem.Is(model.BackendMissing) && i.Canary != nil: // the most similar Service is the main one
+		c.found(problem.Code, Broken, "Ingress", i.Name, field+".name", problem.Text,
+			"create the Service for the pods of the new version, or correct its name").Cause = problem.Cause
 	case problem.Is(model.BackendMissing):
 		c.found(problem.Code, Broken, "Ingress", i.Name, field+".name", fmt.Sprintf("there is no Service %s", name),
 			c.Ingresses().MissingBackend(name, model.Port{Port: b.Port, Name: b.PortName})...).Cause = problem.Cause
@@ -158,6 +154,8 @@ func (c ingressCheck) ingressNotes(i *model.Ingress, all model.Findings) {
 		case model.PathTaken: // in another cluster, one table stands for the controllers of all classes
 			older := c.Snapshot.Ingress(f.Cause.ObjectName)
 			listed = listed || older != nil && older.Class == i.Class
+		case model.SettingIgnored: // ingress-nginx too lets the main Ingress decide for a canary
+			listed = listed || i.Canary != nil && f.Cause.Kind == "Ingress"
 		case model.CanaryUnused, model.ValueInvalid:
 			listed = true
 		}

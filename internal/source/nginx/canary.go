@@ -1,0 +1,72 @@
+package nginx
+
+import (
+	"maps"
+	"math"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"minato/internal/model"
+	"minato/internal/text/redact"
+)
+
+const canaryBehavior = "affinity-canary-behavior"
+
+// canarySetting matches the names that ingress-nginx reads from a canary. They choose its requests and its endpoints,
+// or they apply to the whole host.
+var canarySetting = regexp.MustCompile(`^(canary.*|` + canaryBehavior +
+	`|upstream-hash-by.*|load-balance|service-upstream|auth-tls-.*|proxy-ssl-.*)$`)
+
+// AppliesToCanary reports whether an annotation has an effect on a canary. A canary inherits all other settings from
+// its main Ingress.
+func AppliesToCanary(annotation string) bool {
+	name, ours := strings.CutPrefix(annotation, Prefix)
+	return ours && canarySetting.MatchString(name)
+}
+
+// effectiveAnnotations returns the annotations without those that have no effect because the Ingress is a canary.
+func effectiveAnnotations(all map[string]string) map[string]string {
+	value := all[Prefix+"canary"]
+	if value == "" {
+		return all
+	}
+	if isCanary, _ := strconv.ParseBool(value); !isCanary { // reader.canary reports an invalid value
+		return all
+	}
+
+	effective := maps.Clone(all)
+	maps.DeleteFunc(effective, func(key, _ string) bool { return !AppliesToCanary(key) })
+	return effective
+}
+
+// mainDecides reports whether the Ingress is a canary that inherits the setting with this name.
+func (r *reader) mainDecides(name string) bool {
+	return r.Canary != nil && !canarySetting.MatchString(name)
+}
+
+func (r *reader) canary() {
+	c := &model.Canary{
+		Header:         r.text("canary-by-header"),
+		HeaderValue:    r.text("canary-by-header-value"),
+		HeaderPattern:  r.text("canary-by-header-pattern"),
+		Cookie:         r.text("canary-by-cookie"),
+		Total:          max(100, r.number("canary-weight-total", 1<<30, 100)),
+		IgnoreAffinity: r.option(canaryBehavior, "sticky", "legacy") == "legacy",
+	}
+	c.Weight = min(r.number("canary-weight", math.MaxInt32, 0), c.Total)
+
+	if !r.flag("canary") {
+		if c.IgnoreAffinity {
+			r.hint(canaryBehavior, "it has no effect on a main Ingress; put it on the canary Ingress")
+			r.Findings[len(r.Findings)-1].Cause.Kind = model.KindCanaryBehavior
+		}
+		return
+	}
+
+	if _, err := regexp.Compile(c.HeaderPattern); err != nil {
+		r.problem("canary-by-header-pattern", "%s", redact.ParseError(err))
+		c.Header, c.HeaderPattern = "", ""
+	}
+	r.Canary = c
+}
