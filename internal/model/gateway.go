@@ -59,6 +59,13 @@ type Object struct {
 	UID        string
 	Created    time.Time
 	Generation int64
+	Ignored    *IgnoredAnnotations // nil: none
+}
+
+// IgnoredAnnotations has the mistakes in minato's own annotations of an Object.
+type IgnoredAnnotations struct {
+	Metadata       Findings
+	Infrastructure Findings // in a Gateway's spec.infrastructure.annotations, which are for its Service
 }
 
 // CompareAge orders objects as the Gateway API settles conflicts: the oldest first, then by "namespace/name".

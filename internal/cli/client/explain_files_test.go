@@ -126,3 +126,26 @@ func TestExplainJoinsSeveralFiles(t *testing.T) {
 		t.Errorf("the finding must name both files:\n%s", out)
 	}
 }
+
+func TestMistakesInOwnAnnotationsAreReportedForEveryKind(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const misplaced = "annotations: {minato.io/drain-timeout: 3s}"
+	text := strings.NewReplacer(
+		"kind: Deployment\nmetadata: {name: web}", "kind: Deployment\nmetadata: {name: web, "+misplaced+"}",
+		"      labels: {app: web}", "      labels: {app: web}\n      "+misplaced,
+		"metadata: {name: shop}", "metadata: {name: shop, "+misplaced+"}",
+		"gatewayClassName: minato,", "gatewayClassName: minato, infrastructure: {annotations: {minato/drain-timeout: 3s}},",
+	).Replace(webManifests + fmt.Sprintf(gatewayManifests, "matches: [{path: {value: /}}]"))
+	text += nginxClass + fmt.Sprintf(ingressManifest, "site", "minato.io/drain-timeout: 3s")
+	if err := write(objectsFile, text); err != nil {
+		t.Fatal(err)
+	}
+
+	out := strings.Join(strings.Fields(string(transcript([]string{"explain", "--all", "-f", "."}))), " ")
+	for _, want := range []string{"on this Deployment", "on this pod template", "on this HTTPRoute", "on this Ingress",
+		"Gateway default/edge: annotation minato/drain-timeout is ignored"} {
+		if strings.Count(out, want) != 1 {
+			t.Errorf("want %q once in\n%s", want, out)
+		}
+	}
+}

@@ -4,6 +4,7 @@ package annotation
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -104,9 +105,14 @@ func mayBeOurs(key string) bool {
 
 // add stores one annotation, or returns why it cannot be used.
 func (v *Values) add(kind, key, text string) model.Finding {
+	if key == model.PinOption || isMisspelled(key, model.PinOption) {
+		return model.SettingIgnored.Findingf("it is an option, not an annotation").
+			Fixf("put %s into the spec.options of a BackendTLSPolicy", model.PinOption)
+	}
+
 	for _, known := range table {
 		switch {
-		case typo.Similar(key, known.key):
+		case isMisspelled(key, known.key):
 			return model.SettingIgnored.Findingf("minato does not know it").Fixf("write %s", known.key)
 		case key != known.key:
 			continue
@@ -116,6 +122,15 @@ func (v *Values) add(kind, key, text string) model.Finding {
 		return v.parse(known, text)
 	}
 	return model.Finding{}
+}
+
+// otherDomain matches the domains that people write for ours, such as "minato" and "minato.dev".
+var otherDomain = regexp.MustCompile(`^minato(\.[a-z]+)?/`)
+
+// isMisspelled reports whether a key is probably meant to be a known one.
+func isMisspelled(key, known string) bool {
+	corrected := otherDomain.ReplaceAllLiteralString(key, domain+"/")
+	return key != known && (corrected == known || typo.Similar(corrected, known))
 }
 
 func (v *Values) parse(known definition, text string) model.Finding {

@@ -38,6 +38,8 @@ func TestEveryAnnotationReportsTheSameMistakes(t *testing.T) {
 			strings.Replace(known.key, "minato", "mintao", 1),
 			strings.Replace(known.key, "minato", "Minato", 1),
 			strings.Replace(known.key, "/", ".", 1),
+			strings.Replace(known.key, ".io", "", 1),
+			strings.Replace(known.key, ".io", ".dev", 1),
 		} {
 			expectOneFinding(t, kind, misspelled, value, "write "+known.key)
 		}
@@ -63,6 +65,10 @@ func TestEveryBooleanAcceptsTheSameSpellings(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestAnOptionIsReportedAsAnAnnotation(t *testing.T) {
+	expectOneFinding(t, model.KindBackendTLSPolicy, model.PinOption, "true", "spec.options")
 }
 
 func TestOtherAnnotationsAreLeftAlone(t *testing.T) {

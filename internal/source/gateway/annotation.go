@@ -29,8 +29,8 @@ func (r *ruleReader) annotations(all map[string]string) {
 type annotated struct {
 	protecting []string // each as "the annotation NAME"
 	anyway     bool
-	ranges     string   // of the clients of a Gateway
-	mistakes   []string // in minato's own annotations
+	ranges     string                    // of the clients of a Gateway
+	ignored    *model.IgnoredAnnotations // nil: none
 }
 
 // likeRanges matches the names that people write for the annotation with source ranges, such as one without ".beta".
@@ -46,8 +46,9 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 		anyway: values.Enabled(model.ServeUnprotectedAnnotation),
 		ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges])),
 	}
-	for _, finding := range ignored {
-		a.mistakes = append(a.mistakes, finding.String())
+	_, ignoredForService := annotation.Read("Service", forService)
+	if len(ignored)+len(ignoredForService) > 0 {
+		a.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
 	}
 
 	for _, all := range []map[string]string{own, forService} {
@@ -62,7 +63,7 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 	}
 	slices.Sort(a.protecting)
 
-	if len(a.protecting)+len(a.mistakes) == 0 && !a.anyway && a.ranges == "" {
+	if len(a.protecting) == 0 && a.ignored == nil && !a.anyway && a.ranges == "" {
 		return nil
 	}
 	return &a

@@ -94,6 +94,10 @@ func Read(u *unstructured.Unstructured, protects func(key, value string) bool) (
 		return &Object{spec: s}, nil
 	}
 	s.labels, s.annotated = shared(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
+	if s.annotated != nil {
+		s.Ignored = s.annotated.ignored
+	}
+
 	var err error
 	switch ref.Kind {
 	case model.KindGatewayClass:
@@ -160,8 +164,8 @@ func (s *spec) accepted(ignored ...string) model.Condition {
 		ignored = append(slices.Clip(ignored), s.Unknown)
 	}
 	message := "accepted by minato" + withoutEffect(ignored)
-	if s.annotated != nil && len(s.annotated.mistakes) > 0 {
-		message += "; " + strings.Join(s.annotated.mistakes, "; ")
+	if s.Ignored != nil && len(s.Ignored.Metadata) > 0 {
+		message += "; " + strings.Join(s.Ignored.Metadata.Texts(), "; ")
 	}
 	return s.condition(model.Accepted, true, model.Accepted, message)
 }

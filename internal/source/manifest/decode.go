@@ -225,6 +225,7 @@ func (s *Set) add(o *object) {
 		}
 	}
 	s.byKey[o.key], s.objects = o, append(s.objects, o)
+	s.checkWorkloadAnnotations(o)
 }
 
 // decode reads an object of a built-in kind, fills in its defaults and validates it.

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"minato/internal/source/annotation"
 	"minato/internal/source/manifest/document"
 )
 
@@ -58,6 +59,27 @@ type pod struct {
 type label struct{ key, value string }
 
 func sortedKeys(m map[string]string) []string { return slices.Sorted(maps.Keys(m)) }
+
+// checkWorkloadAnnotations reports mistakes in minato's own annotations on a workload and its pod template. No snapshot
+// has these annotations, so package check cannot see them.
+func (s *Set) checkWorkloadAnnotations(o *object) {
+	if o.workload == nil || o.doc == nil || o.rejected {
+		return
+	}
+
+	check := func(kind, field string, annotations map[string]string) {
+		_, ignored := annotation.Read(kind, annotations)
+		for _, f := range ignored {
+			s.Problems = append(s.Problems, Problem{Position: o.position(field), Kind: o.kind, Namespace: o.namespace,
+				Name: o.name, Field: field, Reason: f.String(), Warning: true, Code: f.Code})
+		}
+	}
+
+	check(o.kind, "metadata.annotations", o.meta.Annotations)
+	if w := o.workload; w.path != "" { // a Pod is its own template
+		check("pod template", w.path+"metadata.annotations", w.template.Annotations)
+	}
+}
 
 // workloadOf returns nil for an object that has no pod template.
 func workloadOf(o *object) *workload {

@@ -36,6 +36,7 @@ func Run(w explain.World, namespace string) Report {
 		c.networkPolicies(namespace)
 		c.vendorPolicies(namespace)
 	}
+	c.skipCopiedAnnotations()
 	all, services := w.Snapshot.Services(), newServiceCheck(c)
 	if namespace != "" {
 		all = w.Snapshot.ServicesIn(namespace)

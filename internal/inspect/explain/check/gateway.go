@@ -20,12 +20,14 @@ func (c gatewayCheck) gatewayAPI(namespace string) {
 		if (namespace == "" || g.Ref.Namespace == namespace) && !c.Assumed[g.Ref].MadeUp {
 			c.report.Gateways++
 			c.gateway(g)
+			c.gatewayAnnotations(g)
 		}
 	}
 	for r := range a.All.Routes.Values() {
 		if namespace == "" || r.Ref.Namespace == namespace {
 			c.report.Routes++
 			c.route(r)
+			c.objectAnnotations(r.Object)
 			if namespace != "" {
 				c.listenersElsewhere(r)
 			}
@@ -34,7 +36,16 @@ func (c gatewayCheck) gatewayAPI(namespace string) {
 	for p := range a.All.Policies.Values() {
 		if namespace == "" || p.Ref.Namespace == namespace {
 			c.backendPolicy(p)
+			c.objectAnnotations(p.Object)
 		}
+	}
+}
+
+func (c gatewayCheck) gatewayAnnotations(g *model.Gateway) {
+	c.objectAnnotations(g.Object)
+	c.annotations(g.Ref, infrastructureAnnotations, infrastructureMistakes(g))
+	for _, set := range g.Sets {
+		c.objectAnnotations(set.Object)
 	}
 }
 

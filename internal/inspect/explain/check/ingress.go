@@ -16,6 +16,7 @@ import (
 type ingressCheck struct{ *checker }
 
 func (c ingressCheck) ingress(i *model.Ingress) {
+	c.annotations(ingress.Ref(i.Name), ownAnnotations, i.Findings)
 	if why, advice, certain := c.Ingresses().Unclaimed(i); why != "" {
 		c.found(model.ClassUnserved, severityOf(certain), "Ingress", i.Name, "spec.ingressClassName", why, advice...)
 	}
@@ -147,6 +148,10 @@ func (c ingressCheck) ingressBackend(i *model.Ingress, b model.IngressBackend, f
 // ingressNotes lists the parts of an Ingress that have no effect.
 func (c ingressCheck) ingressNotes(i *model.Ingress, all model.Findings) {
 	for _, f := range all {
+		if f.Cause.Kind == model.KindAnnotation {
+			continue // see checker.annotations
+		}
+
 		listed := !c.Foreign // another controller may support what minato does not
 		switch f.Code {
 		case model.BackendMissing, model.BackendPortMissing, model.BackendInvalid, model.CertificateMissing:

@@ -28,11 +28,7 @@ func newServiceCheck(all *checker) *serviceCheck {
 }
 
 func (c *serviceCheck) service(s *model.Service) {
-	for _, f := range s.Findings {
-		if f.Cause.Kind == model.KindAnnotation {
-			c.problem(model.VendorProblem{Finding: f, In: explain.ServiceRef(s.Name), Field: "metadata.annotations"}, Doubtful)
-		}
-	}
+	c.annotations(explain.ServiceRef(s.Name), ownAnnotations, s.Findings)
 	if s.GatewayUID != "" { // its Gateway gets the other findings
 		closed := len(s.Shares) == 0 && len(slices.Collect(s.AllBackends())) == 0
 		if len(s.LoadBalancerAddrs) > 0 && !c.Planned && !closed {
