@@ -48,6 +48,8 @@ type Ingress struct {
 	// OtherNginx says that it has annotations of nginx.org, whose class is often named nginx too. Only package inventory
 	// sets it.
 	OtherNginx bool
+	// Final says that Written must not be read again. Only package inventory sets it.
+	Final bool
 
 	Served      bool // the class is minato's; other classes belong to other controllers
 	TargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx

@@ -153,6 +153,9 @@ func hidingPlaces() []hidingPlace {
 			inKustomization("patches: [{path: VALUE}]"), nil, "YAML in place of a path"},
 		{"a literal", urlCharacters, plain, inKustomization("secretGenerator: [{name: db, literals: [VALUE]}]"), nil,
 			"expected key=value"},
+		{"a literal in place of a file", anyCharacters, []string{"password=SECRET"},
+			inKustomization("secretGenerator: [{name: db, files: [VALUE], envs: [VALUE]}]\n" +
+				"configMapGenerator: [{name: db, files: [VALUE]}]"), nil, "password=***"},
 		{"a generator without its base", anyCharacters, []string{"password=SECRET"},
 			inKustomization("secretGenerator: [{name: db, behavior: merge, literals: [VALUE]}]"), nil,
 			"Secret db does not exist"},
@@ -177,6 +180,8 @@ func hidingPlaces() []hidingPlace {
 			inRule("matches: [{headers: [{name: X-Api-Key, value: VALUE}]}]"), routes, "header x-api-key=***"},
 		{"a cookie match", anyCharacters, []string{"theme=dark; session=SECRET"},
 			inRule("matches: [{headers: [{name: Cookie, value: VALUE}]}]"), routes, "theme=dark; session=***"},
+		{"a cookie with any name", urlCharacters, []string{"remember_me=SECRET", "uid=SECRET; a=b", "SECRET; a=b"},
+			inRule("matches: [{headers: [{name: Cookie, value: VALUE}]}]"), routes, "header cookie="},
 		{"a query match", anyCharacters, plain, inRule("matches: [{queryParams: [{name: token, value: VALUE}]}]"), routes,
 			"argument token=***"},
 		{"a header pattern", urlCharacters, []string{"Bearer SECRET", "(SECRET"},
@@ -194,6 +199,10 @@ func hidingPlaces() []hidingPlace {
 			inAnnotations("nginx/auth-url: VALUE"), shop, "auth-url"},
 		{"a redirect", urlCharacters, webURLs, inAnnotations("nginx/permanent-redirect: VALUE"), shop, host},
 		{"a mirror", urlCharacters, webURLs, inAnnotations("nginx/mirror-target: VALUE"), shop, host},
+		{"a login before a host", urlCharacters, []string{"ci:SECRET@private.example"},
+			inAnnotations("nginx/upstream-vhost: VALUE, nginx/server-alias: VALUE, nginx/proxy-ssl-name: VALUE, " +
+				"nginx/mirror-target: 'http://a.example', nginx/mirror-host: VALUE, nginx/affinity: cookie, " +
+				"nginx/session-cookie-domain: VALUE, nginx/enable-cors: 'true', nginx/cors-allow-origin: VALUE"), shop, host},
 		{"a rewrite", urlCharacters, []string{"/private?api_key=SECRET"}, inAnnotations("nginx/rewrite-target: VALUE"), shop,
 			"/private?api_key=***"},
 		{"a canary", lineCharacters, plain, inAnnotations("nginx/canary: 'true', nginx/canary-by-header: X-Token, "+

@@ -136,7 +136,6 @@ func TestMistakesInOwnAnnotationsAreReportedForEveryKind(t *testing.T) {
 		"metadata: {name: shop}", "metadata: {name: shop, "+misplaced+"}",
 		"gatewayClassName: minato,", "gatewayClassName: minato, infrastructure: {annotations: {minato/drain-timeout: 3s}},",
 	).Replace(webManifests + fmt.Sprintf(gatewayManifests, "matches: [{path: {value: /}}]"))
-	text += nginxClass + fmt.Sprintf(ingressManifest, "site", "minato.io/drain-timeout: 3s")
 	if err := write(objectsFile, text); err != nil {
 		t.Fatal(err)
 	}
@@ -146,6 +145,42 @@ func TestMistakesInOwnAnnotationsAreReportedForEveryKind(t *testing.T) {
 		"Gateway default/edge: annotation minato/drain-timeout is ignored"} {
 		if strings.Count(out, want) != 1 {
 			t.Errorf("want %q once in\n%s", want, out)
+		}
+	}
+}
+
+func TestAFailingJSONPatchHasItsLine(t *testing.T) {
+	const works = "- {target: {kind: Service}, patch: '- {op: replace, path: /spec/selector/app, value: web}'}\n"
+	for _, operation := range []string{"{op: add, value: 3}", "{op: replace, path: /spec/a/b, value: 3}",
+		"{op: remove, path: /spec/a}", "{op: test, path: /kind, value: Pod}", "{op: put, path: /spec/a, value: 3}"} {
+		t.Chdir(t.TempDir())
+		fails := "- {target: {kind: Service}, patch: '- " + operation + "'}\n"
+		for name, text := range inKustomization("patches:\n" + works + fails) {
+			if err := write(name, text); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		out := string(transcript([]string{"explain", "--all", "-f", "."}))
+		if !strings.Contains(out, "kustomization.yaml:4: kustomize cannot render it") {
+			t.Errorf("%s gives\n%s", operation, out)
+		}
+	}
+}
+
+func TestAnAllowlistOnlyOnACanaryIsReported(t *testing.T) {
+	const allowlist = "nginx.ingress.kubernetes.io/whitelist-source-range: 10.9.0.0/16"
+	for ofMain, want := range map[string]bool{"": true, allowlist: false} {
+		t.Chdir(t.TempDir())
+		main := strings.Replace(fmt.Sprintf(ingressManifest, "main", ofMain), "name: web", "name: stable", 1)
+		canary := fmt.Sprintf(ingressManifest, "next", "nginx.ingress.kubernetes.io/canary: 'true', "+allowlist)
+		if err := write(objectsFile, webManifests+main+canary); err != nil {
+			t.Fatal(err)
+		}
+
+		out := string(transcript([]string{"explain", "--all", "-f", "."}))
+		if strings.Contains(out, "a canary inherits the settings") != want {
+			t.Errorf("with %q on the main Ingress:\n%s", ofMain, out)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func Read(o *networkingv1.Ingress) *model.Ingress {
 
 // ReadAgain reads the annotations of an Ingress as the controller of its class does.
 func ReadAgain(i *model.Ingress, class *nginx.Global) {
-	if i.Written == nil {
+	if i.Written == nil || i.Final {
 		return
 	}
 	var w model.Warnings

@@ -38,7 +38,7 @@ func (c *collection) convertIngresses() (all []*model.Ingress) {
 		for key := range o.Annotations {
 			i.OtherNginx = i.OtherNginx || strings.HasPrefix(key, "nginx.org/")
 		}
-		i.Written = nil // so that these changes stay
+		i.Final = true // so that these changes stay
 		all = append(all, i)
 	}
 	return all

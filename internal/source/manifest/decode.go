@@ -29,6 +29,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/manifest/document"
 	"minato/internal/source/vendors"
+	"minato/internal/text/typo"
 )
 
 // builtIn is a kind that the package reads.
@@ -194,8 +195,15 @@ func similarKind(apiVersion, kind string) string {
 	return ""
 }
 
-func (s *Set) rejectKind(o *object, meant string) {
-	s.reject(o, "kind", fmt.Sprintf("the API has no kind %q; write %s", o.kind, meant))
+// rejectKind reports a kind that is close to a known one. Two letters turn a short word into another, as Host into
+// List, so the known kind is only suggested for a likely typo.
+func (s *Set) rejectKind(o *object, closest string) {
+	written, known := strings.ToLower(width.Narrow.String(o.kind)), strings.ToLower(closest)
+	advice := "check its spelling and its apiVersion"
+	if written == known || typo.Similar(written, known) {
+		advice = "write " + closest
+	}
+	s.reject(o, "kind", fmt.Sprintf("the API has no kind %q; %s", o.kind, advice))
 }
 
 func (o *object) group() string {

@@ -168,6 +168,8 @@ func TestABrokenDocumentIsReportedAndStopsNoOther(t *testing.T) {
 		"apiVersion: v1\nkind: service\nmetadata: {name: x}": `stdin:9: service default/x: the API has no kind "service"`,
 		"apiVersion: v1\nkind: LIST\nitems: [{}]":            `stdin:9: LIST: the API has no kind "LIST"; write List`,
 		"apiVersion: v1\nkind: Ｌｉｓｔ\nitems: [{}]":            `stdin:9: Ｌｉｓｔ: the API has no kind "Ｌｉｓｔ"; write List`,
+		"apiVersion: v1\nkind: Lsit\nitems: [{}]":            `stdin:9: Lsit: the API has no kind "Lsit"; write List`,
+		"apiVersion: v1\nkind: Host\nmetadata: {name: x}":    `stdin:9: Host default/x: the API has no kind "Host"; check`,
 		"apiVersion: v1\nkind: Secrets\nmetadata: {name: x}": `stdin:9: Secrets default/x: the API has no kind "Secrets"`,
 		"apiVersion: rbac.authorization.k8s.io/v1\nkind: Rolebinding\nmetadata: {name: x}": "stdin:9: Rolebinding " +
 			`default/x: the API has no kind "Rolebinding"; write RoleBinding`,

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 // The defaults of ingress-nginx.
@@ -45,7 +46,8 @@ func (r *reader) cors() {
 		} else if corsHost.MatchString(o) {
 			r.problem("cors-allow-origin", "%s is not an origin; write one like https://example.com", o)
 		} else {
-			r.hint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com", o)
+			r.hint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
+				redact.URL(o))
 			all = true
 		}
 	}

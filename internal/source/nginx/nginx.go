@@ -154,6 +154,9 @@ func (r *reader) problem(name, format string, v ...any) {
 // takesURL matches the names whose value is one address.
 var takesURL = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
 
+// takesHost matches the names whose value has host names. People may put a login before them, without a scheme.
+var takesHost = regexp.MustCompile(`(host|-alias|-domain|-origin|-ssl-name)$`)
+
 // displayValue returns a value for a finding, without its credentials. A long list may have a problem for each of its
 // parts, so the result is short, and is computed once.
 func (r *reader) displayValue(name string) string {
@@ -166,7 +169,7 @@ func (r *reader) displayValue(name string) string {
 	switch {
 	case name == "canary-by-header-value", name == "canary-by-header-pattern":
 		value = redact.Value(r.text("canary-by-header"), value)
-	case takesURL.MatchString(name):
+	case takesURL.MatchString(name), takesHost.MatchString(name):
 		value = redact.URL(value)
 	default:
 		value = redact.Text(value)

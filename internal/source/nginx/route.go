@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"minato/internal/model"
+	"minato/internal/text/redact"
 )
 
 const (
@@ -89,7 +90,8 @@ func (r *reader) redirects() {
 		if name = strings.ToLower(name); hostName.MatchString(name) {
 			r.Aliases = append(r.Aliases, name)
 		} else {
-			r.problem("server-alias", "%s is not a host name; regular expressions are not supported here", name)
+			r.problem("server-alias", "%s is not a host name; regular expressions are not supported here",
+				redact.URL(name))
 		}
 	}
 }

@@ -91,6 +91,11 @@ func TestValue(t *testing.T) {
 		{"Cookie", "group=beta", "group=beta"},
 		{"Cookie", "group=beta; sid=hush", "group=beta; sid=***"},
 		{"Cookie", ".*hush.*", "***"},
+		{"Cookie", "remember_me=hush", "remember_me=***"},
+		{"Cookie", "group=beta; uid=Hush64; a=b", "group=beta; uid=***"},
+		{"Cookie", "hush; a=b", "***"},
+		{"Cookie", "a=b;aHVzaA==; c=d", "a=b;***"},
+		{"Cookie", "^(.*?;)?(canary=always)(;.*)?$", "^(.*?;)?(canary=always)(;.*)?$"},
 		{"X-API-Key", "hush", "***"},
 		{"Authorization", "a=hush", "***"},
 		{"x-upstream", "Bearer hush", "***"},
@@ -99,6 +104,34 @@ func TestValue(t *testing.T) {
 	} {
 		if got := redact.Value(c.name, c.value); got != c.want {
 			t.Errorf("%s: %s gives %s, want %s", c.name, c.value, got, c.want)
+		}
+	}
+}
+
+func TestEverydayValuesAreShown(t *testing.T) {
+	for pair := range strings.FieldsSeq(`x-model=claude-3-5-sonnet-20241022 x-model=gpt-4o-mini-2024-07-18
+		x-model=meta-llama/Llama-2-7b-chat-hf-instruct x-tenant=customer-eu-central-1 X-Country-Code=JP
+		X-Bypass-Cache=1 X-Bypass-Cache=all X-Author=bob keyword=shoes`) {
+		name, value, _ := strings.Cut(pair, "=")
+		if got := redact.Value(name, value); got != value {
+			t.Errorf("the header %s gives %s", pair, got)
+		}
+		if got := redact.URL("/?" + pair); got != "/?"+pair {
+			t.Errorf("the query %s gives %s", pair, got)
+		}
+	}
+}
+
+func TestTokensThatResembleEverydayValuesAreHidden(t *testing.T) {
+	for pair := range strings.FieldsSeq(`code=hush apikey=hush X-Author-Token=hush authorization=hush X-WAF-Bypass=hush
+		x-access-code=hush a=12345678-1234-1234-1234-abcdefabcdef a=sk-ant-not-a-real-one-123 a=xoxb-1234-5678-not-real
+		a=abcd-1234-wxyz-5678-hush a=aHVzaC1o-dXNo_LWh1c2g0 a=live-eu-9f86d081884c7d65`) {
+		name, value, _ := strings.Cut(pair, "=")
+		if got := redact.Value(name, value); got != redact.Mask {
+			t.Errorf("the header %s gives %s", pair, got)
+		}
+		if got := redact.URL("/?" + pair); got != "/?"+name+"="+redact.Mask {
+			t.Errorf("the query %s gives %s", pair, got)
 		}
 	}
 }

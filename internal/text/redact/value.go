@@ -8,12 +8,16 @@ import (
 var (
 	// credentialName matches parts of names anywhere. Short words must stand alone, so that "design" is no "sig".
 	credentialName = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|cred|auth|cookie|session|sessid|jwt|bearer|` +
-		`signature|hmac|salt|dsn|cert|(?:^|[^a-z])(?:pw|pin|otp|sig|sid|code|hash)(?:[^a-z]|$)`)
+		`signature|hmac|salt|dsn|cert|remember|[cx]srf|(?:^|[^a-z])(?:pw|pin|otp|sig|sid|code|hash)(?:[^a-z]|$)`)
+	// harmlessWord matches the everyday words that credentialName would find a part of. Any other word fails closed. So
+	// does "bypass" alone, whose value often opens a firewall.
+	harmlessWord = regexp.MustCompile(`(?i)keyword|keyboard|authors?(?:[^a-z]|$)|passthrough|passenger|` +
+		`bypass[-_]?cache|cache[-_]?bypass|` +
+		`(?:country|region|lang|language|locale|currency|status|error|zip|postal|area)[-_]code`)
 	// switchValue matches values that keep nobody out, whatever their name is.
-	switchValue = regexp.MustCompile(`(?i)^(?:|true|false|on|off|yes|no|always|never)$`)
+	switchValue = regexp.MustCompile(`(?i)^(?:|0|1|true|false|on|off|yes|no|always|never)$`)
 	// authScheme matches the value of an Authorization header.
 	authScheme = regexp.MustCompile(`(?i)\b(?:bearer|basic) +\S`)
-	longWord   = regexp.MustCompile(`[\w+-]{20,}`)
 	parameter  = regexp.MustCompile(`[^?#&;]+`)
 	// encodedEquals finds the parameters of a URL that is itself the value of a parameter.
 	encodedEquals = strings.NewReplacer("%3D", "=", "%3d", "=")
@@ -21,7 +25,7 @@ var (
 
 // IsCredentialName reports whether the name of a header, a cookie, a parameter or a setting suggests a credential.
 func IsCredentialName(name string) bool {
-	return credentialName.MatchString(name)
+	return credentialName.MatchString(harmlessWord.ReplaceAllLiteralString(name, "-"))
 }
 
 // Value returns the value of a header, a cookie or a query parameter, or a pattern for it. It hides the value if the
@@ -32,7 +36,7 @@ func Value(name, value string) string {
 	case switchValue.MatchString(value):
 		return value
 	case strings.EqualFold(name, "cookie") && hasParameters:
-		return hideParameters(value)
+		return hideParameters(hideCookies(value))
 	case IsCredentialName(name) || authScheme.MatchString(value):
 		return Mask
 	case strings.Contains(value, "://"):
@@ -82,12 +86,26 @@ func isCredentialParameter(name, value string) bool {
 	return !isGitRevision && looksRandom(value)
 }
 
-// looksRandom reports whether a text has a long word of letters and digits, as generated tokens do.
-func looksRandom(text string) bool {
-	for _, word := range longWord.FindAllString(text, -1) {
-		if strings.ContainsAny(word, "0123456789") && strings.ToLower(word) != strings.ToUpper(word) {
-			return true
+var (
+	// plainCookieValue matches a lower-case word or a small number, as in group=beta, and any regular expression syntax
+	// after it.
+	plainCookieValue = regexp.MustCompile(`^(?:[a-z]{1,12}|v?\d{1,2}|True|False)?[ ()$?*.]*$`)
+	alphanumeric     = regexp.MustCompile(`[\pL\d]`)
+)
+
+// hideCookies cuts a Cookie header, or a pattern for one, at the first value that is not plain. Applications give any
+// name to their session cookies, so the name proves nothing.
+func hideCookies(header string) string {
+	start := 0
+	for cookie := range strings.SplitSeq(header, ";") {
+		name, value, _ := strings.Cut(cookie, "=")
+		switch {
+		case strings.Trim(value, "= ") == "" && alphanumeric.MatchString(name): // a bare value, perhaps in base64
+			return header[:start] + Mask
+		case !plainCookieValue.MatchString(value):
+			return header[:start] + name + "=" + Mask
 		}
+		start += len(cookie) + len(";")
 	}
-	return false
+	return header
 }

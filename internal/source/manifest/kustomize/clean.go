@@ -96,8 +96,12 @@ func (c *cleaner) leaveOut(field, reason string) { c.report(field, "", reason, t
 
 // keeps makes an entry local, or reports why it cannot. An empty entry is kept.
 func (c *cleaner) keeps(field string, entry *string) bool {
+	return c.keepsAs(field, entry, entryName(*entry))
+}
+
+// keepsAs is like keeps, but a message calls the entry shown.
+func (c *cleaner) keepsAs(field string, entry *string, shown string) bool {
 	path, ok := c.local(*entry)
-	shown := entryName(*entry)
 	switch _, err := os.Stat(resolve(c.folder, *entry)); {
 	case *entry == "":
 		return true
@@ -233,12 +237,20 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 	var files []string
 	for _, entry := range g.FileSources {
 		key, path := keyAndPath(entry)
-		if c.keeps(field, &path) {
+		if c.keepsAs(field, &path, generatorEntryName(field, entry)) {
 			files, c.opaque[resolve(c.folder, path)] = append(files, key+"="+path), true
 		}
 	}
+
+	var envs []string
+	for _, entry := range g.EnvSources {
+		if c.keepsAs(field, &entry, generatorEntryName(field, entry)) {
+			envs = append(envs, entry)
+		}
+	}
+
 	// git-crypt leaves a binary file, which kustomize would refuse as a list of variables.
-	g.FileSources, g.EnvSources = files, slices.DeleteFunc(c.files(field, g.EnvSources), func(entry string) bool {
+	g.FileSources, g.EnvSources = files, slices.DeleteFunc(envs, func(entry string) bool {
 		path := resolve(c.folder, entry)
 		if !document.IsFile(path) {
 			return false
@@ -252,6 +264,19 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 	if c.forgiving && g.Behavior != "" { // the object to merge with may be in a Gap
 		g.Name, g.Behavior = fmt.Sprint(g.Name, "-", len(c.served)), ""
 	}
+}
+
+// generatorEntryName returns a file of a generator for a message. KEY=PATH may be a literal in the wrong list, and then
+// the path is a password.
+func generatorEntryName(field, entry string) string {
+	key, path, named := strings.Cut(entry, "=")
+	switch {
+	case !named || remote.MatchString(key):
+		return entryName(entry)
+	case field == "secretGenerator" || redact.IsCredentialName(key):
+		return entryName(key) + "=" + redact.Mask
+	}
+	return entryName(path)
 }
 
 // keyAndPath reads an entry of the files of a generator.

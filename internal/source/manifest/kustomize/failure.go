@@ -131,14 +131,52 @@ func unescape(message string) string {
 	return strings.Join(strings.Fields(strings.ReplaceAll(message, `\`, "")), " ")
 }
 
-// locateFailure returns the position of the inline patch that a message quotes, or else the kustomization's file.
+// locateFailure returns the position of the inline patch that a message is about, or else the kustomization's file.
 func (b *build) locateFailure(message string) document.Position {
 	for _, p := range b.patches {
 		if p.inline != nil && strings.Contains(message, "[patch: "+unescape(strconv.Quote(p.text))+"]") {
 			return p.inline.Locate(p.field)
 		}
 	}
+	if p := b.failedJSONPatch(message); p != nil && p.inline != nil {
+		return p.inline.Locate(p.field)
+	}
 	return document.Position{File: b.Name(cmp.Or(FileIn(b.Folder), b.Folder))}
+}
+
+// jsonPatchFailure matches the errors of applying a JSON patch. They name at most the operation and its path.
+var jsonPatchFailure = regexp.MustCompile(`(\w+) operation (?:does not apply|failed)|error in (\w+) for|` +
+	`(test)ing value|Unexpected kind: (\w+)`)
+
+// failedJSONPatch returns the only JSON patch with an operation that fits a message, or nil.
+func (b *build) failedJSONPatch(message string) *patch {
+	found := jsonPatchFailure.FindStringSubmatch(message)
+	if found == nil {
+		return nil
+	}
+
+	type operation struct {
+		Op   string `json:"op"`
+		Path string `json:"path"`
+	}
+	failedOp := cmp.Or(found[1:]...)
+	namesPath := strings.Contains(message, "/")
+
+	var failed *patch
+	for i, p := range b.patches {
+		value, _ := p.JSON() // an invalid patch has no operations
+		fits := slices.ContainsFunc(document.Lenient[[]operation](value), func(o operation) bool {
+			return o.Op == failedOp && (!namesPath || strings.Contains(message, o.Path))
+		})
+		if !fits {
+			continue
+		}
+		if failed != nil {
+			return nil
+		}
+		failed = &b.patches[i]
+	}
+	return failed
 }
 
 // causesIn returns the known phrases of a message, with paths as the user knows them.

@@ -1,0 +1,48 @@
+package redact
+
+import (
+	"regexp"
+	"strings"
+)
+
+var (
+	longWord = regexp.MustCompile(`[\w+-]{20,}`)
+	// tokenPrefix matches the start of well-known tokens whose other parts may look like words.
+	tokenPrefix = regexp.MustCompile(`^(?:[spr]k|xox[a-z]|xapp|gh[a-z]|glpat)[-_]`)
+	// namePart matches a part of a name that people have chosen: a word, a number up to a date, or a version or a size
+	// such as v2 and 7B.
+	namePart = regexp.MustCompile(`^(?:[A-Z]?[a-z]{1,12}\d?|[A-Z]{1,3}|\d{1,8}|[a-zA-Z]?\d{1,3}[a-zA-Z]?)$`)
+	// nonHexWord matches letters that cannot be a part of a hexadecimal number.
+	nonHexWord = regexp.MustCompile(`[a-z]{2}[g-z]|[g-z][a-z]{2}`)
+)
+
+// looksRandom reports whether a text has a long word of letters and digits, as generated tokens do.
+func looksRandom(text string) bool {
+	for _, word := range longWord.FindAllString(text, -1) {
+		hasDigits := strings.ContainsAny(word, "0123456789")
+		hasLetters := strings.ToLower(word) != strings.ToUpper(word)
+		if hasDigits && hasLetters && !isReadableName(word) {
+			return true
+		}
+	}
+	return false
+}
+
+// isReadableName reports whether a long word consists of short words and numbers, as in customer-eu-central-1.
+func isReadableName(word string) bool {
+	const minParts = 3
+
+	parts := strings.Split(strings.ReplaceAll(word, "_", "-"), "-")
+	if len(parts) < minParts || tokenPrefix.MatchString(word) || !nonHexWord.MatchString(word) {
+		return false
+	}
+
+	sameLength := true // as in a license key
+	for _, part := range parts {
+		if !namePart.MatchString(part) {
+			return false
+		}
+		sameLength = sameLength && len(part) == len(parts[0])
+	}
+	return !sameLength
+}
