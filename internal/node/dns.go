@@ -95,7 +95,12 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	if err := os.MkdirAll(filepath.Dir(cfg.File), 0o700); err != nil {
 		return nil, fmt.Errorf("create the folder of node %s: %w", cfg.Node.Name, err)
 	}
-	d.restored = d.outlived() && d.lastGood.Restore()
+
+	if d.outlived() {
+		d.restored = d.lastGood.Restore() && d.corefile.Problem() == ""
+	} else {
+		d.lastGood.RestoreCorefile()
+	}
 	return d, nil
 }
 

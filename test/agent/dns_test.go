@@ -171,6 +171,15 @@ func TestANewAgentWaitsForTheCorefileAndSurvivesABrokenOne(t *testing.T) {
 	eventuallyAnswers(t, q)
 	await(t, w.started) // the broken Corefile does not stop the other components
 
+	const neighbor = "192.168.77.7" // the Corefile's acl may exclude it
+	netnstest.Run(t, w.pod, strings.Fields("ip address add "+neighbor+"/32 dev eth0")...)
+	netnstest.Run(t, w.node, strings.Fields("ip route add "+neighbor+" dev pod")...)
+	netnstest.Run(t, w.pod, strings.Fields("ip route replace "+nodeAddr+" dev eth0 src "+neighbor)...)
+	q.From.DNS = nodeAddr + ":10053"
+	if err := q.Ask(webName); err == nil || !strings.Contains(err.Error(), "REFUSED") {
+		t.Errorf("a machine outside the cluster gets %v", err)
+	}
+
 	end(unix.SIGTERM)
 	if _, err := os.Stat(filepath.Join(w.state, "names")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the names are saved, so the next agent would start with the default upstreams: %v", err)

@@ -52,10 +52,8 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 		a.take(next.DNS)
 	}
 	if next.DNSKnown {
-		if a.Problem() == "" {
-			a.applied = true
-			a.loaded.Store(true)
-		}
+		a.applied = a.applied || a.Problem() == ""
+		a.loaded.Store(a.applied)
 		a.read.Store(true)
 	}
 	if a.Note != nil && a.note != a.noted {
@@ -68,7 +66,8 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 // HasRead reports whether Publish has seen the API's configuration, valid or not. It may be called at any time.
 func (a *Applier) HasRead() bool { return a.read.Load() }
 
-// HasLoaded reports whether Publish has ever applied the API's configuration. It may be called at any time.
+// HasLoaded reports whether Publish has seen the API's configuration, and valid settings are in force. It may be called
+// at any time.
 func (a *Applier) HasLoaded() bool { return a.loaded.Load() }
 
 // InForce returns the configuration that is in force, nil for none. It may be called at any time.
@@ -90,7 +89,7 @@ func (a *Applier) take(d *model.DNSConfig) {
 		effect := "the earlier DNS settings stay in force"
 		if !a.applied {
 			effect = "DNS answers only for the cluster's own names"
-			a.stopForwarding()
+			a.failClosed()
 		}
 
 		text := fmt.Sprintf("ConfigMap kube-system/%s has an error, so %s: %v", name, effect, err)
@@ -103,10 +102,12 @@ func (a *Applier) take(d *model.DNSConfig) {
 	a.problem.Store(nil)
 }
 
-// stopForwarding fails closed: the default upstreams would get the names of the Corefile's private zones.
-func (a *Applier) stopForwarding() {
+// failClosed restricts the defaults. Their upstreams would get the names of the Corefile's private zones, and they
+// would admit the clients that its acl excludes.
+func (a *Applier) failClosed() {
 	settings := a.Defaults
 	settings.Forward = nil
+	settings.MembersOnly = true
 	if err := a.Server.Configure(settings); err != nil {
 		a.Log.Error("dns: cannot turn forwarding off", "error", err)
 	}

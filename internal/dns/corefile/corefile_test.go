@@ -495,13 +495,14 @@ func TestABrokenFirstCorefileForwardsNothing(t *testing.T) {
 	}
 
 	publish(". {\n")
-	if len(f.settings.Forward) > 0 || !strings.Contains(a.Problem(), "only for the cluster's own names") {
-		t.Errorf("with a broken Corefile: forwards to %+v, problem %q", f.settings.Forward, a.Problem())
+	if len(f.settings.Forward) > 0 || !f.settings.MembersOnly || a.HasLoaded() ||
+		!strings.Contains(a.Problem(), "only for the cluster's own names") {
+		t.Errorf("with a broken Corefile: settings %+v, problem %q", f.settings, a.Problem())
 	}
 
 	publish(kubeadm)
-	if len(f.settings.Forward) == 0 || a.Problem() != "" {
-		t.Errorf("with a valid Corefile: forwards to %+v, problem %q", f.settings.Forward, a.Problem())
+	if len(f.settings.Forward) == 0 || f.settings.MembersOnly || a.Problem() != "" {
+		t.Errorf("with a valid Corefile: settings %+v, problem %q", f.settings, a.Problem())
 	}
 }
 
@@ -524,7 +525,7 @@ func TestWhatWasInForceBeforeTheProcessStaysUntilTheAPISaysOtherwise(t *testing.
 		t.Errorf("configured %d times, options %+v: want once, by what was restored", f.times, f.options)
 	}
 	publish(reads(". {\n"))
-	if f.times != 1 || a.InForce() != before || a.Problem() == "" {
+	if f.times != 1 || a.InForce() != before || a.Problem() == "" || !a.HasLoaded() {
 		t.Errorf("a broken Corefile: configured %d times, in force %+v, problem %q", f.times, a.InForce(), a.Problem())
 	}
 	publish(model.Empty().With(func(e *model.Edit) { e.SetDNS(nil) }))

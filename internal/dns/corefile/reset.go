@@ -15,6 +15,7 @@ func (a *Applier) Reset() {
 func (a *Applier) Restore(d *model.DNSConfig) {
 	if p := guard.Run(func() { a.take(d) }); p != nil {
 		a.Log.Error("dns: the settings of the last process are not restored", "error", p)
+		a.problem.Store(new("the DNS settings of the last process cannot be restored"))
 		a.Reset()
 	}
 }

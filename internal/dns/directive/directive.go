@@ -30,7 +30,8 @@ type Settings struct {
 
 	Machine []netip.Addr // of model.MachineName; none: that name is like any other
 
-	LogErrors bool // forwarded questions without an answer
+	LogErrors   bool // forwarded questions without an answer
+	MembersOnly bool // a server that knows the cluster's nodes and pods refuses all other clients
 }
 
 // Check returns the error with which Compile would refuse the settings.

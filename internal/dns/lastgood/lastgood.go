@@ -172,14 +172,37 @@ func (k *Keeper) Restore() bool {
 	return true
 }
 
+// RestoreCorefile loads only the Corefile, for a process that has no use for the last names. It stays in force if the
+// one in the API is invalid.
+func (k *Keeper) RestoreCorefile() {
+	if _, config, _, err := k.read(); err == nil && config != nil { // without a usable file, there is no earlier one
+		k.cfg.Corefile.Restore(config)
+	}
+}
+
 // restore returns the number of bytes at the end of the file that could not be used.
 func (k *Keeper) restore() (lost int, err error) {
-	b, err := os.ReadFile(k.cfg.File)
+	tables, config, lost, err := k.read()
 	if err != nil {
 		return 0, err
 	}
+	if err := k.cfg.Table.Restore(tables...); err != nil {
+		return 0, err
+	}
+	if config != nil {
+		k.cfg.Corefile.Restore(config)
+	}
+	return lost, nil
+}
+
+// read returns the content of the file, and the number of damaged bytes at its end.
+func (k *Keeper) read() (tables [][]byte, config *model.DNSConfig, lost int, err error) {
+	b, err := os.ReadFile(k.cfg.File)
+	if err != nil {
+		return nil, nil, 0, err
+	}
+
 	lost = len(b) - len(magic)
-	var tables [][]byte
 	var last []byte
 	for table, config := range frames(b) {
 		lost -= header + len(table) + len(config)
@@ -191,17 +214,11 @@ func (k *Keeper) restore() (lost int, err error) {
 		}
 	}
 	if len(tables) == 0 {
-		return 0, errDamaged
+		return nil, nil, 0, errDamaged
 	}
-	var config *model.DNSConfig
+
 	if err := json.Unmarshal(last, &config); err != nil {
-		return 0, fmt.Errorf("%w: %w", errDamaged, err)
+		return nil, nil, 0, fmt.Errorf("%w: %w", errDamaged, err)
 	}
-	if err := k.cfg.Table.Restore(tables...); err != nil {
-		return 0, err
-	}
-	if config != nil {
-		k.cfg.Corefile.Restore(config)
-	}
-	return lost, nil
+	return tables, config, lost, nil
 }

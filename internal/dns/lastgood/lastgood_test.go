@@ -108,6 +108,12 @@ func TestTheNextProcessKnowsTheNamesAndTheCorefileOfTheLast(t *testing.T) {
 	if !second.settings.config.Equal(first.settings.config) {
 		t.Errorf("Corefile %+v, want %+v", second.settings.config, first.settings.config)
 	}
+
+	third := start(t, file)
+	third.RestoreCorefile()
+	if !third.settings.config.Equal(first.settings.config) || third.knows("web") {
+		t.Errorf("only the Corefile was wanted: %+v, %v", third.settings.config, third.table.View().Records())
+	}
 }
 
 func TestADamagedFileIsToldOfAndIgnored(t *testing.T) {

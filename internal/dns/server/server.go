@@ -45,6 +45,7 @@ import (
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
 	"minato/internal/dns/listen"
+	"minato/internal/model"
 	"minato/internal/sys/drain"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
@@ -166,9 +167,15 @@ func (s *Server) Directives() *directive.Blocks { return s.settings.Load() }
 // admits reports whether questions of a client are answered.
 func (s *Server) admits(client netip.Addr) bool {
 	client = client.WithZone("") // no range contains an address with a zone
-	return len(s.cfg.Clients) == 0 || client.IsLoopback() ||
-		slices.ContainsFunc(s.cfg.Clients, func(p netip.Prefix) bool { return p.Contains(client) }) ||
-		slices.Contains(s.cfg.Addrs, client) || s.cfg.Member != nil && s.cfg.Member(client)
+	switch {
+	case client.IsLoopback() || slices.Contains(s.cfg.Addrs, client):
+		return true
+	case s.cfg.Member != nil && s.Directives().MembersOnly:
+		return s.cfg.Member(client)
+	case len(s.cfg.Clients) == 0 || model.Within(s.cfg.Clients, client):
+		return true
+	}
+	return s.cfg.Member != nil && s.cfg.Member(client)
 }
 
 // Ready reports whether questions about the own zones are answered, and the reason if not.
