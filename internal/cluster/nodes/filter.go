@@ -109,35 +109,35 @@ func betweenNetworks(outside []string) (rules []exprs) {
 	for _, name := range outside { // with br_netfilter, frames within a bridge come here too
 		rules = append(rules, passage{in: name, out: name}.exprs())
 	}
-	rules = append(rules, acceptGuests(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)...)
-
-	// Docker drops what is not for a published port, but only if Docker itself has turned forwarding on.
-	for _, prefix := range dockerBridgePrefixes {
-		toDocker := throughLinks(nfnl.MetaOIFName, prefix)
-		untranslated := nfnl.HasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
-		rules = append(rules, all(toDocker, untranslated, drop()))
+	// Other instances filter the packets of their own links.
+	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} {
+		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), accept()))
+		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), accept()))
 	}
 
-	rules = append(rules, acceptGuests(nfnl.MetaOIFName, nfnl.MetaOIFKind, outside)...)
-	return append(rules, drop())
+	// Docker drops what is not for a published port, but only if Docker itself has turned forwarding on.
+	fromGuest := isGuest(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)
+	for _, prefix := range dockerBridgePrefixes {
+		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), fromGuest, accept()))
+	}
+	untranslated := nfnl.HasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
+	for _, prefix := range dockerBridgePrefixes {
+		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), untranslated, drop()))
+	}
+
+	toGuest := isGuest(nfnl.MetaOIFName, nfnl.MetaOIFKind, outside)
+	return append(rules, all(fromGuest, accept()), all(toGuest, accept()), drop())
 }
 
 // dockerBridgePrefixes begin the names of Docker's default bridge, and of the bridges of its further networks.
 var dockerBridgePrefixes = []string{"docker", "br-"}
 
-// acceptGuests accepts packets that have a guest network at one end. name and kind select that end.
-func acceptGuests(name, kind nfnl.MetaKey, outside []string) (rules []exprs) {
-	// Other instances filter the packets of their own links.
-	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} {
-		rules = append(rules, all(throughLinks(name, prefix), accept()))
-	}
-
-	var inside exprs
+// isGuest matches packets that have a guest network at one end. name and kind select that end.
+func isGuest(name, kind nfnl.MetaKey, outside []string) (match exprs) {
 	for _, link := range outside {
-		inside = append(inside, throughLink(name, nfnl.NotEqual, link)...)
+		match = append(match, throughLink(name, nfnl.NotEqual, link)...)
 	}
-	isGuest := exprs{nfnl.Meta(kind, nfnl.R(0)), nfnl.Lookup(guestSet, nfnl.R(0))}
-	return append(rules, all(inside, isGuest, accept()))
+	return append(match, nfnl.Meta(kind, nfnl.R(0)), nfnl.Lookup(guestSet, nfnl.R(0)))
 }
 
 // outsideLinks returns the links that lead outside although their kind is one of guestKinds: a bridge with a network

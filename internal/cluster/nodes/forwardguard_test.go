@@ -199,6 +199,14 @@ func TestTheLANReachesOnlyThePublishedPortsOfDockerAfterDelete(t *testing.T) {
 	netnstest.ServeTCP(t, s.container, "web", containerAddr+":80")
 	netnstest.MustAsk(t, s.Internet, "tcp", netnstest.HostAddr+":8080")
 	expectReached(t, "an unpublished port by the internet", false, s.Internet, s.container, containerAddr)
+
+	guest := netnstest.Namespace(t, "guest")
+	netnstest.Link(t, s.Host, "vnet0", "", guest, "eth0", "192.168.122.2/24")
+	s.shell(t, `ip link add virbr0 up type bridge; ip link set vnet0 master virbr0
+		ip address add 192.168.122.1/24 dev virbr0`)
+	netnstest.Run(t, guest, "ip", "route", "add", "default", "via", "192.168.122.1")
+	netnstest.MustAsk(t, guest, "tcp", netnstest.HostAddr+":8080")
+	expectReached(t, "an unpublished port by a virtual machine", false, guest, s.container, containerAddr)
 }
 
 // Docker may have been restarted in the meantime, without a container so far.
