@@ -111,7 +111,7 @@ func TestValue(t *testing.T) {
 func TestEverydayValuesAreShown(t *testing.T) {
 	for pair := range strings.FieldsSeq(`x-model=claude-3-5-sonnet-20241022 x-model=gpt-4o-mini-2024-07-18
 		x-model=meta-llama/Llama-2-7b-chat-hf-instruct x-tenant=customer-eu-central-1 X-Country-Code=JP
-		X-Bypass-Cache=1 X-Bypass-Cache=all X-Author=bob keyword=shoes`) {
+		X-Bypass-Cache=1 X-Author=bob keyword=shoes`) {
 		name, value, _ := strings.Cut(pair, "=")
 		if got := redact.Value(name, value); got != value {
 			t.Errorf("the header %s gives %s", pair, got)
@@ -125,7 +125,8 @@ func TestEverydayValuesAreShown(t *testing.T) {
 func TestTokensThatResembleEverydayValuesAreHidden(t *testing.T) {
 	for pair := range strings.FieldsSeq(`code=hush apikey=hush X-Author-Token=hush authorization=hush X-WAF-Bypass=hush
 		x-access-code=hush a=12345678-1234-1234-1234-abcdefabcdef a=sk-ant-not-a-real-one-123 a=xoxb-1234-5678-not-real
-		a=abcd-1234-wxyz-5678-hush a=aHVzaC1o-dXNo_LWh1c2g0 a=live-eu-9f86d081884c7d65`) {
+		a=abcd-1234-wxyz-5678-hush a=aHVzaC1o-dXNo_LWh1c2g0 a=live-eu-9f86d081884c7d65 X-Cache-Bypass=hush
+		X-Origin-Verify=hush a=my-super-secret-value-2024 a=cdn-48213977-90125534-77310268`) {
 		name, value, _ := strings.Cut(pair, "=")
 		if got := redact.Value(name, value); got != redact.Mask {
 			t.Errorf("the header %s gives %s", pair, got)

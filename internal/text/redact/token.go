@@ -7,6 +7,7 @@ import (
 
 var (
 	longWord = regexp.MustCompile(`[\w+-]{20,}`)
+	digit    = regexp.MustCompile(`\d`)
 	// tokenPrefix matches the start of well-known tokens whose other parts may look like words.
 	tokenPrefix = regexp.MustCompile(`^(?:[spr]k|xox[a-z]|xapp|gh[a-z]|glpat)[-_]`)
 	// namePart matches a part of a name that people have chosen: a word, a number up to a date, or a version or a size
@@ -30,7 +31,11 @@ func looksRandom(text string) bool {
 
 // isReadableName reports whether a long word consists of short words and numbers, as in customer-eu-central-1.
 func isReadableName(word string) bool {
-	const minParts = 3
+	const minParts, maxDigits = 3, 12
+
+	if IsCredentialName(word) || len(digit.FindAllString(word, -1)) > maxDigits {
+		return false
+	}
 
 	parts := strings.Split(strings.ReplaceAll(word, "_", "-"), "-")
 	if len(parts) < minParts || tokenPrefix.MatchString(word) || !nonHexWord.MatchString(word) {
