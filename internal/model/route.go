@@ -234,6 +234,8 @@ type Canary struct {
 
 	// IgnoreAffinity says that its responses start no session, although the main Ingress has an Affinity.
 	IgnoreAffinity bool
+	// Forbidden says that the administrator's blocklist rejects one of its annotations, so it gets no requests.
+	Forbidden bool
 	// Ignored has the keys of its annotations that have no effect, because it inherits the settings of the main Ingress.
 	Ignored []string
 }

@@ -59,6 +59,20 @@ func TestAnAliasHasAllIngressesOfItsHost(t *testing.T) {
 	}
 }
 
+func TestACanaryForAnAliasVerifiesItsBackends(t *testing.T) {
+	site := withAlias(newIngress(t, "a", "x.example.com Prefix / web"), "y.example.com")
+	site.EditPolicy().Upstream.Protocol = model.HTTPS
+	site.EditPolicy().TLS = &model.TLSPolicy{Backends: &model.BackendTLS{Verify: true, Name: "web.internal"}}
+	canary := newIngress(t, "c", "y.example.com Prefix / new")
+	canary.Canary = &model.Canary{Weight: 100, Total: 100}
+	p := New(snapshot(site, canary))
+
+	want := routeOf(t, p, "x.example.com/").Pool().Upstream
+	if got := routeOf(t, p, "y.example.com/").Main().Pool; got.Service.Name != "new" || got.Upstream != want {
+		t.Errorf("the alias leads to %+v, want the canary with %+v", got, want)
+	}
+}
+
 func TestAnAliasBelongsToOneHost(t *testing.T) {
 	two := withAlias(newIngress(t, "a", "n.example.com Prefix / n", "m.example.com Prefix / m"), "y.example.com")
 	other := withAlias(newIngress(t, "b", "o.example.com Prefix /o o"), "y.example.com")

@@ -85,6 +85,12 @@ type release struct{ *world }
 // startRelease starts one pod for each of the Services, and then creates the other objects.
 func startRelease(t *testing.T, services string, objects ...runtime.Object) release {
 	t.Helper()
+	return startReleaseWith(t, nil, services, objects...)
+}
+
+// startReleaseWith also sets keys of the controller's ConfigMap.
+func startReleaseWith(t *testing.T, keys map[string]string, services string, objects ...runtime.Object) release {
+	t.Helper()
 	var policy model.IngressPolicy
 	must(t, policy.AddTakeOverClasses("nginx"))
 	must(t, policy.AddTakeOverConfigMaps("edge/controller"))
@@ -92,6 +98,11 @@ func startRelease(t *testing.T, services string, objects ...runtime.Object) rele
 		_, isIngress := o.(*networkingv1.Ingress)
 		return isIngress
 	})
+	for _, o := range controllers {
+		if configMap, ok := o.(*corev1.ConfigMap); ok && configMap.Name == "controller" {
+			configMap.Data = keys
+		}
+	}
 
 	w := newWorldWith(t, policy, controllers...)
 	for service := range strings.FieldsSeq(services) {
@@ -506,16 +517,22 @@ func TestClientCertificatesOfACanaryStillCloseItsHost(t *testing.T) {
 	r.wantFindings("storefront Closed", "web-storefront-canary Closed")
 }
 
+// startCanaryPods creates the Service web-canary, and waits until it gets requests.
+func (r release) startCanaryPods(pods int) {
+	r.t.Helper()
+	r.serve("shop/web-canary", pods)
+	for deadline := time.Now().Add(wait); r.count(1, "http://shop.test/")["shop/web-canary"] == 0; {
+		if time.Now().After(deadline) {
+			r.t.Fatal("the canary gets no requests")
+		}
+	}
+}
+
 func TestACanaryHashesByItsOwnKey(t *testing.T) {
 	main := storefront("shop", "upstream-hash-by=$request_uri")
 	r := startRelease(t, "shop/web shop/api", main,
 		argoCanary(main, "web", "canary-weight=100", "upstream-hash-by=$http_x_user"))
-	r.serve("shop/web-canary", 4)
-	for deadline := time.Now().Add(wait); r.count(1, "http://shop.test/")["shop/web-canary"] == 0; {
-		if time.Now().After(deadline) {
-			t.Fatal("the canary gets no requests")
-		}
-	}
+	r.startCanaryPods(4)
 
 	pods := map[string]bool{}
 	for n := range 30 {
@@ -545,5 +562,31 @@ func TestTheAdviceForAMissingCanaryServiceKeepsTheCanary(t *testing.T) {
 	if len(findings) != 1 || !strings.Contains(findings[0].Reason, "go to the backend of the main Ingress") ||
 		!strings.HasPrefix(findings[0].Advice[0], "create the Service") {
 		t.Errorf("explain --all finds %+v", findings)
+	}
+}
+
+func TestACanaryWithABlockedWordGetsNoRequests(t *testing.T) {
+	blocklist := map[string]string{"annotation-value-word-blocklist": "load_module"}
+	main := storefront("shop")
+	canary := argoCanary(main, "web", "canary-weight=100", "upstream-vhost=load_module")
+	r := startReleaseWith(t, blocklist, shopServices, main, canary)
+
+	r.wantAll("shop/web", "http://shop.test/")
+	r.wantFindings("web-storefront-canary CanaryUnused")
+}
+
+func TestACanaryHashesByAVariableOfItsMainIngress(t *testing.T) {
+	main := storefront("shop", "configuration-snippet=set $user $http_x_user;", "upstream-hash-by=$user")
+	r := startRelease(t, "shop/web shop/api", main, flaggerCanary(main, "web", "canary-weight=100"))
+	r.startCanaryPods(4)
+
+	pods := map[string]bool{}
+	for n := range 30 {
+		_, body := r.send(http.MethodGet, "http://shop.test/", fmt.Sprint("X-User: user", n))
+		pod, _, _ := strings.Cut(body, ":")
+		pods[pod] = true
+	}
+	if len(pods) == 1 {
+		t.Errorf("all users reach %v", pods)
 	}
 }

@@ -124,6 +124,10 @@ func (h *host) addCanary(i *model.Ingress, originals map[writtenPath]model.Ingre
 			"give it and its main Ingress a rule for path /"))
 	}
 
+	if i.Canary.Forbidden {
+		return // Compiled.Report names the annotation
+	}
+
 	for _, p := range h.pathsOf(i) {
 		if main, copied := originals[writtenPath{i.Name.Namespace, p}]; copied {
 			h.recordCanary(i, CanaryPath{IngressPath: p, Main: main, Copied: true})
@@ -147,6 +151,7 @@ func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
 	}
 
 	pool := PoolName(i, p.Backend, main.Policy.Upstream)
+	pool.Upstream.TLS = main.Pool().Upstream.TLS // the rule of a server-alias has its host's settings already
 	switch {
 	case pool == main.Pool(): // the main Ingress spells the path differently
 		h.recordCanary(i, CanaryPath{IngressPath: p, Main: main.Source.ObjectName, Copied: true})

@@ -30,6 +30,9 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 	case !i.Served || !protection.Wanted():
 	case !isCanary(i) || closesWholeHost(i) || i.Server.VerifiesBackends:
 		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(protection, false).String()))
+	case i.Canary.Forbidden:
+		out.Findings.Add(model.CanaryUnused.Findingf("this canary gets no requests, because of %s",
+			strings.Join(protection.Annotations, ", ")))
 	case len(protection.Annotations) > 0:
 		out.Findings.Add(model.SettingIgnored.Findingf("annotations that cannot be applied, and do not close a canary: %s",
 			strings.Join(protection.Annotations, ", ")))

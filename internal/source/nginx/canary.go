@@ -25,13 +25,18 @@ func AppliesToCanary(annotation string) bool {
 	return ours && canarySetting.MatchString(name)
 }
 
+func isCanary(annotations map[string]string) bool {
+	value := annotations[Prefix+"canary"]
+	if value == "" {
+		return false
+	}
+	on, _ := strconv.ParseBool(value) // reader.canary reports an invalid value
+	return on
+}
+
 // effectiveAnnotations returns the annotations without those that have no effect because the Ingress is a canary.
 func effectiveAnnotations(all map[string]string) map[string]string {
-	value := all[Prefix+"canary"]
-	if value == "" {
-		return all
-	}
-	if isCanary, _ := strconv.ParseBool(value); !isCanary { // reader.canary reports an invalid value
+	if !isCanary(all) {
 		return all
 	}
 

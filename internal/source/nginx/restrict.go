@@ -34,6 +34,9 @@ func (r *reader) restricted() {
 		has := func(word string) bool { return strings.Contains(r.annotations[key], word) }
 		if at := slices.IndexFunc(r.class.blockedWords, has); ours && at >= 0 {
 			r.close(name, "annotation-value-word-blocklist forbids %.50q", r.class.blockedWords[at])
+			if r.Canary != nil {
+				r.Canary.Forbidden = true
+			}
 		}
 		if r.mainDecides(name) {
 			continue

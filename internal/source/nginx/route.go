@@ -158,9 +158,14 @@ var nginxVariable = regexp.MustCompile(`^(binary|body|bytes|connection|content|d
 func (r *reader) hashBy() model.Text {
 	const name = "upstream-hash-by"
 	text := r.text(name)
-	if _, err := r.parse(text); err == nil || r.class == nil {
+	_, err := r.parse(text)
+	if err != nil && isCanary(r.annotations) {
+		return nil // a snippet of the main Ingress may define the variable, so that Ingress's key is used
+	}
+	if err == nil || r.class == nil {
 		return r.variables(name)
 	}
+
 	snippets := fmt.Sprint(r.class.data["http-snippet"], r.class.data["server-snippet"], r.class.data["location-snippet"],
 		r.annotations[Prefix+"server-snippet"], r.annotations[Prefix+"configuration-snippet"])
 	by, err := r.parse(variable.ReplaceAllStringFunc(text, func(v string) string {
