@@ -116,7 +116,7 @@ func betweenNetworks(outside []string) (rules []exprs) {
 	}
 
 	// Docker drops what is not for a published port, but only if Docker itself has turned forwarding on.
-	fromGuest := isGuest(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)
+	fromGuest := throughGuest(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)
 	for _, prefix := range dockerBridgePrefixes {
 		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), fromGuest, accept()))
 	}
@@ -125,15 +125,15 @@ func betweenNetworks(outside []string) (rules []exprs) {
 		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), untranslated, drop()))
 	}
 
-	toGuest := isGuest(nfnl.MetaOIFName, nfnl.MetaOIFKind, outside)
+	toGuest := throughGuest(nfnl.MetaOIFName, nfnl.MetaOIFKind, outside)
 	return append(rules, all(fromGuest, accept()), all(toGuest, accept()), drop())
 }
 
 // dockerBridgePrefixes begin the names of Docker's default bridge, and of the bridges of its further networks.
 var dockerBridgePrefixes = []string{"docker", "br-"}
 
-// isGuest matches packets that have a guest network at one end. name and kind select that end.
-func isGuest(name, kind nfnl.MetaKey, outside []string) (match exprs) {
+// throughGuest matches packets that have a guest network at one end. name and kind select that end.
+func throughGuest(name, kind nfnl.MetaKey, outside []string) (match exprs) {
 	for _, link := range outside {
 		match = append(match, throughLink(name, nfnl.NotEqual, link)...)
 	}
