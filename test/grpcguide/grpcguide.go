@@ -34,12 +34,14 @@ const (
 	Plain = "orders.shop"
 	// Balanced is the alias of the Gateway.
 	Balanced = "orders-grpc.shop"
+	// EmptyLabel keeps servers and clients off a node.
+	EmptyLabel = "example.com/empty"
 
 	port  = 50051
 	calls = 200
 )
 
-// Workloads are the objects that the guide expects to exist: a server and a client on each node.
+// Workloads are the objects that the guide expects to exist: a server and a client on each node without EmptyLabel.
 const Workloads = `
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
@@ -56,7 +58,9 @@ const Workloads = `
 `
 
 const idle = `{terminationGracePeriodSeconds: 0, tolerations: [{operator: Exists}], containers: [{name: idle,
- image: ` + Image + `, imagePullPolicy: IfNotPresent, command: [sleep, "3600"], ports: [{containerPort: 50051}]}]}`
+ image: ` + Image + `, imagePullPolicy: IfNotPresent, command: [sleep, "3600"], ports: [{containerPort: 50051}]}],
+ affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
+  {matchExpressions: [{key: ` + EmptyLabel + `, operator: DoesNotExist}]}]}}}}`
 
 // Guide has the YAML blocks of the page.
 type Guide struct{ Gateway, Alias, IngressPolicy, EgressPolicy string }
@@ -161,33 +165,57 @@ type Client struct {
 	dns     string
 }
 
-// Call makes n calls over one new connection, and counts the answers. host is SERVICE.NAMESPACE, with or without .svc.
-func (c Client) Call(ctx context.Context, host string, n int) (map[Answer]int, error) {
-	var dials atomic.Int32
+// Channel is a gRPC channel that is meant to keep one connection.
+type Channel struct {
+	*grpc.ClientConn
+	dials atomic.Int32
+}
+
+// Open returns a channel, which connects at its first call. host is SERVICE.NAMESPACE, with or without .svc.
+func (c Client) Open(host string) (*Channel, error) {
+	channel := new(Channel)
 	conn, err := grpc.NewClient("passthrough:///"+world.At(host, port),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			dials.Add(1)
+			channel.dials.Add(1)
 			return c.dial(ctx, host)
 		}))
+	channel.ClientConn = conn
+	return channel, err
+}
+
+// Call makes one call. It fails if the channel had to reconnect.
+func (c *Channel) Call(ctx context.Context, timeout time.Duration) (Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	var header metadata.MD
+	if _, err := health.NewHealthClient(c).Check(ctx, &health.HealthCheckRequest{}, grpc.Header(&header)); err != nil {
+		return Answer{}, err
+	}
+	if dials := c.dials.Load(); dials != 1 {
+		return Answer{}, fmt.Errorf("the client has made %d connections", dials)
+	}
+
+	get := func(key string) string { return strings.Join(header[key], ",") }
+	return Answer{get("pod"), get("source"), get("forwarded-for")}, nil
+}
+
+// Call makes n calls over one new channel, and counts the answers.
+func (c Client) Call(ctx context.Context, host string, n int) (map[Answer]int, error) {
+	channel, err := c.Open(host)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
+	defer channel.Close()
+
 	answers := map[Answer]int{}
 	for range n {
-		var header metadata.MD
-		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		_, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{}, grpc.Header(&header))
-		cancel()
+		answer, err := channel.Call(ctx, 2*time.Second)
 		if err != nil {
 			return nil, err
 		}
-		get := func(key string) string { return strings.Join(header[key], ",") }
-		answers[Answer{get("pod"), get("source"), get("forwarded-for")}]++
-	}
-	if dials.Load() != 1 {
-		return nil, fmt.Errorf("the client has made %d connections", dials.Load())
+		answers[answer]++
 	}
 	return answers, nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
@@ -69,4 +70,45 @@ func TestAnInternalGatewayBalancesGRPCCalls(t *testing.T) {
 		expect(grpcguide.Balanced, codes.OK)
 	}
 	wantText(t, mustVerb(t, w, "explain", "--all", "-A"), "0 broken, 0 doubtful")
+}
+
+func TestGRPCChannelsSurviveTheDeathOfAnUninvolvedNode(t *testing.T) {
+	w := world.Start(t, world.Config{Images: []string{grpcguide.Image}, Up: []string{"--nodes", "3"}})
+	w.Kubectl(t, "label", "node", "node3", grpcguide.EmptyLabel+"=true")
+	clients := grpcguide.Cluster{Kubectl: w.Kubectl, File: grpcguide.File,
+		Network: func(p grpcguide.Pod) netns.NS { return w.PodNetns(t, p.Namespace, p.Name) }}.Follow(t)
+
+	front := func(kind, path string) string {
+		return w.Kubectl(t, "-n", "shop", "get", kind, "-l", "gateway.networking.k8s.io/gateway-name=grpc", "-o",
+			"jsonpath={.items[*]"+path+"}")
+	}
+	wantText(t, front("service", `.metadata.annotations.minato\.io/drain-timeout`), "5s")
+	wantText(t, front("endpointslice", ".endpoints[*].nodeName"), "node1", "node2", "node3")
+
+	var channels []*grpcguide.Channel
+	for _, client := range clients {
+		for range 18 {
+			channel, err := client.Open(grpcguide.Balanced)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer channel.Close()
+			channels = append(channels, channel)
+		}
+	}
+	callAll := func(when string) {
+		t.Helper()
+		for i, channel := range channels {
+			if _, err := channel.Call(t.Context(), time.Minute); err != nil {
+				t.Fatalf("%s, channel %d of %d fails: %v", when, i+1, len(channels), err)
+			}
+		}
+	}
+	callAll("while all nodes run")
+
+	mustVerb(t, w, "node", "kill", "node3")
+	callAll("after the death of node3")
+
+	w.Kubectl(t, "wait", "node/node3", "--for=condition=Ready=Unknown", "--timeout=2m")
+	callAll("once node3 is NotReady")
 }

@@ -58,7 +58,17 @@ func (w Writer) WriteSlices(ctx context.Context, have *model.Service, want []*di
 func Current(have *model.BackendSlice, want *discoveryv1.EndpointSlice) bool {
 	o, _ := source.Slice(want) // NewSlice has named its Service
 	return have != nil && have.Shares == o.Slice.Shares && have.ManagedBy == o.Slice.ManagedBy &&
-		slices.EqualFunc(have.Backends, o.Slice.Backends, func(a, b model.Backend) bool { return reflect.DeepEqual(a, b) })
+		slices.EqualFunc(have.Backends, o.Slice.Backends, backendCurrent)
+}
+
+// backendCurrent reports whether a backend is as wanted, as far as the API can store it. An API server that does not
+// know hints for nodes leaves the hints empty, and writing them again would change nothing.
+func backendCurrent(have, want model.Backend) bool {
+	hintsDropped := have.Hints != nil && len(have.ForNodes()) == 0 && len(have.ForZones()) == 0
+	if hintsDropped && want.Hints != nil {
+		have.Hints = want.Hints
+	}
+	return reflect.DeepEqual(have, want)
 }
 
 func (w Writer) writeSlice(ctx context.Context, slice *discoveryv1.EndpointSlice) error {

@@ -100,10 +100,11 @@ func TestWriterOnAClusterWithTheRightsOfTheManifests(t *testing.T) {
 	t.Log("the admission policy lets it become internal, and external again")
 	w.create(internalMap)
 	w.patch("Gateway/shop", "{spec: {"+internalRef+"}}")
-	w.expect(w.front("shop"), "ClusterIP/ ", "!nodePort=true", "!class=", "10.244.1.5:28000@a/ready=true")
+	w.expect(w.front("shop"), "ClusterIP/ ", "!nodePort=true", "!class=", "10.244.1.5:28000@a/ready=true/for=[{a}]",
+		"@b/ready=false/for=[{b}]")
 	w.expect(w.status("Gateway/shop"), "IPAddress=", "Programmed=True")
 	w.patch("Gateway/shop", "{spec: {infrastructure: null}}")
-	w.expect(w.front("shop"), "LoadBalancer/Local", "tcp-80>28000/nodePort=true", "class=example.com/cloud")
+	w.expect(w.front("shop"), "LoadBalancer/Local", "tcp-80>28000/nodePort=true", "class=example.com/cloud", "!/for=")
 
 	t.Log("another load balancer gives it a name, and the agents get the component proxy")
 	w.patch("Service/"+frontName("shop"), "{status: {loadBalancer: {ingress: [{hostname: lb.test}]}}}", "status")

@@ -36,6 +36,9 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 			for i, endpoints := range slices.Collect(chunks) {
 				slice := add(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
 				slice.Endpoints = endpoints
+				if g.Internal() {
+					preferSameNode(slice.Endpoints)
+				}
 				for _, p := range p.WithUDP() {
 					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: new(p.Name()), Port: new(int32(p.Target)),
 						Protocol: new(front.Protocol(p.Protocol))})
@@ -47,6 +50,17 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 		add("shares", discoveryv1.AddressTypeIPv4).Annotations = map[string]string{source.SharesAnnotation: shares}
 	}
 	return all
+}
+
+// preferSameNode hints each proxy for its own node, so that a client does not depend on a third node. Nodes without a
+// ready proxy use all others. The Service's trafficDistribution would not do: Kubernetes writes no hints for a Service
+// without a selector, and older API servers reject PreferSameNode, while they only drop these hints.
+func preferSameNode(endpoints []discoveryv1.Endpoint) {
+	for i, e := range endpoints {
+		if e.NodeName != nil {
+			endpoints[i].Hints = &discoveryv1.EndpointHints{ForNodes: []discoveryv1.ForNode{{Name: *e.NodeName}}}
+		}
+	}
 }
 
 // proxies returns the endpoints of one IP family for a port.

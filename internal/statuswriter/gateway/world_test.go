@@ -313,6 +313,9 @@ func (w *world) front(gateway string) func() string {
 			text += " " + s.Annotations[source.SharesAnnotation]
 			for _, e := range s.Endpoints {
 				text += fmt.Sprintf(" %s:%d@%s/ready=%t", e.Addresses[0], *s.Ports[0].Port, *e.NodeName, *e.Conditions.Ready)
+				if e.Hints != nil {
+					text += fmt.Sprint("/for=", e.Hints.ForNodes)
+				}
 			}
 		}
 		return text

@@ -247,7 +247,7 @@ func internalGateway(w *world) {
 	created, _ := get[corev1.Service](w, service)
 	serves := func() {
 		w.t.Helper()
-		w.expect(front, "ClusterIP/ ", "@node1", "!source-ranges")
+		w.expect(front, "ClusterIP/ ", "@node1/ready=true/for=[{node1}]", "!source-ranges")
 		w.expect(status, "own["+working, "IPAddress="+created.Spec.ClusterIP+";", "!192.0.2.", "!@")
 	}
 	stops := func(kind, condition string) {
