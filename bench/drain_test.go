@@ -153,6 +153,42 @@ func BenchmarkDrainEvent(b *testing.B) {
 	b.ReportMetric((<-took).Seconds(), "s-until-all-reset")
 }
 
+// BenchmarkDrainBesideFlapping moves a label five times, while another namespace moves its own once a second. Run it
+// with 1x.
+func BenchmarkDrainBesideFlapping(b *testing.B) {
+	n := newBusyNode(b)
+	flaps := 0
+	flap := func(seconds int) {
+		for range seconds {
+			flaps++
+			other := service(1, 1, netip.Addr{})
+			other.Name.Namespace, other.DrainTimeout, other.Slices = "other", new(time.Duration), primary(flaps).Slices
+			n.apply(other)
+			time.Sleep(time.Second)
+		}
+	}
+	n.last = n.last.With(func(e *model.Edit) { e.DeleteService(service(1, 1, netip.Addr{}).Name) })
+	n.apply()
+
+	var longest time.Duration
+	for moves := range 5 {
+		flap(15)
+		c, err := n.ns.DialContext(b.Context(), "tcp", primary(0).Frontends[0].Addr.String())
+		if err != nil {
+			b.Fatal(err)
+		}
+		start := time.Now()
+		n.apply(primary(moves + 1))
+		c.SetReadDeadline(start.Add(time.Minute))
+		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+			b.Fatalf("%v, want a reset", err)
+		}
+		longest = max(longest, time.Since(start))
+		c.Close()
+	}
+	b.ReportMetric(longest.Seconds(), "s-longest-failover")
+}
+
 // BenchmarkDrainFlapping moves a label five times a second. It measures a minute, after the first burst is used up.
 func BenchmarkDrainFlapping(b *testing.B) {
 	n := newBusyNode(b)

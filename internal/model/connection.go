@@ -24,6 +24,7 @@ type Connection struct {
 	Via                      Frontend
 	Client, Frontend, SeenAs netip.AddrPort
 	Answered                 bool // it is one of TCP, and its backend has answered the SYN
+	Inherited                bool // Drains.PredatesService has said so, maybe in an earlier process
 }
 
 // EndReason says why minato ends a connection. The values are those of a label of metrics.

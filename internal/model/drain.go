@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// Drains decides when open connections end, for the kernel and for the HTTP proxy. There are two rules:
+// Drains decides when open connections end, for the kernel and for the HTTP proxy. There are three rules:
 //
 //   - With DrainAnnotation, connections end when their backend has not been in use for that time.
 //   - TCP connections end when their backend is not serving, and two witnesses say that its node is dead.
+//   - UDP and SCTP flows end when their backend's node has been silent for StallGrace, and another backend is ready.
 //
 // Every timer starts when Drains first sees its cause, so a restart of the process never shortens one. The caller
 // provides the time, and must not use Drains from two goroutines at once.
@@ -18,7 +19,7 @@ type Drains struct {
 	keepDead bool
 	seen     *Snapshot
 	nodes    suspects
-	services map[ServiceName]*drain // those with the annotation, or with a backend that is not serving
+	services map[ServiceName]*drain // those with the annotation, or with a backend that is down or stalled
 	sharing  map[ServiceName]bool   // the Services with shares
 	next     Ending                 // none that has yet to be swept is earlier
 }
@@ -28,21 +29,24 @@ type drain struct {
 	timeout   *time.Duration
 	annotated time.Time  // when the timers of unknown backends have started
 	unknownAt []Frontend // where connections to unknown backends count as the Service's own; see watch
+	newAt     []Frontend // until the first sweep: where such connections are those of a deleted Service
 	retimed   time.Time  // when timeout got its value
 	used      map[BackendKey]*Backend
 	unused    map[BackendKey]departure
 	down      map[BackendKey]departure // not serving, or removed while their node was a suspect
+	stalled   map[BackendKey]departure // of UDP or SCTP, and avoided because their node is silent
+	grace     time.Duration            // for the stalled ones
 	swept     time.Time                // connections have ended if they were due then
 }
 
-// departure says since when a backend is unused or down.
+// departure says since when a backend is unused, down or stalled.
 type departure struct {
 	since     time.Time
 	pod, node string
 	removed   bool
 }
 
-// NewDrains returns Drains without Services. keepDead turns off the rule for dead nodes.
+// NewDrains returns Drains without Services. keepDead turns off the rules for dead and silent nodes.
 func NewDrains(keepDead bool) *Drains {
 	return &Drains{keepDead: keepDead, seen: Empty(), nodes: suspects{}, services: map[ServiceName]*drain{},
 		sharing: map[ServiceName]bool{}}
@@ -71,6 +75,7 @@ func (all *Drains) Update(next *Snapshot, now time.Time) {
 		d.updateUnused(c.New, next.Node, now)
 		if !all.keepDead {
 			d.updateDown(c, all.nodes, now)
+			d.updateStalled(c.New, next.Node, now)
 		}
 		all.schedule(c.Name, d)
 	}
@@ -88,15 +93,26 @@ func (d *drain) watch(c ServiceChange, starting bool, now time.Time) {
 	for b := range c.New.AllBackends() {
 		d.used[b.Key()] = b
 	}
-	d.unknownAt = slices.DeleteFunc(slices.Clone(c.New.Frontends), func(f Frontend) bool {
-		return !starting && (f.Kind.External() || c.Old == nil || !slices.Contains(c.Old.Frontends, f))
-	})
+
+	d.unknownAt, d.newAt = nil, nil
+	for _, f := range c.New.Frontends {
+		isNew := c.Old == nil || !slices.Contains(c.Old.Frontends, f)
+		switch {
+		case starting:
+			d.unknownAt = append(d.unknownAt, f)
+		case f.Kind.External():
+		case !isNew:
+			d.unknownAt = append(d.unknownAt, f)
+		case f.Protocol == TCP:
+			d.newAt = append(d.newAt, f)
+		}
+	}
 }
 
 func (d *drain) updateUnused(s *Service, n *Node, now time.Time) {
 	switch {
 	case s.DrainTimeout == nil:
-		d.timeout, d.used, d.unused = nil, nil, nil
+		d.timeout, d.used, d.unused, d.newAt = nil, nil, nil, nil
 		return
 	case d.timeout == nil || *d.timeout != *s.DrainTimeout:
 		d.retimed = now
@@ -151,6 +167,29 @@ func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
 	}
 }
 
+// updateStalled finds the backends whose flows would go elsewhere if they began now, because a node is silent. Their
+// clients never notice that by themselves.
+func (d *drain) updateStalled(s *Service, n *Node, now time.Time) {
+	before := d.stalled
+	d.stalled, d.grace = nil, s.StallGrace()
+	if len(s.Silent) == 0 {
+		return
+	}
+
+	d.stalled = map[BackendKey]departure{}
+	unheard := s.Unheard(n, s.AllBackends())
+	for b := range s.AllBackends() {
+		if b.Protocol == TCP || !unheard(b) {
+			continue
+		}
+		gone := departure{since: now, pod: b.Target, node: b.NodeName}
+		if old := before[b.Key()]; old.node == gone.node {
+			gone.since = old.since
+		}
+		d.stalled[b.Key()] = gone
+	}
+}
+
 // schedule forgets what no longer matters about a Service, and makes sure that Next is not after its first Ending.
 func (all *Drains) schedule(name ServiceName, d *drain) {
 	maps.DeleteFunc(d.unused, func(_ BackendKey, gone departure) bool { return d.timedOut(gone).Due(d.swept) })
@@ -158,7 +197,7 @@ func (all *Drains) schedule(name ServiceName, d *drain) {
 		_, suspect := all.nodes[gone.node]
 		return gone.removed && (!suspect || all.died(gone).Due(d.swept))
 	})
-	if d.timeout == nil && len(d.down) == 0 {
+	if d.timeout == nil && len(d.down) == 0 && len(d.stalled) == 0 {
 		delete(all.services, name)
 		return
 	}
@@ -183,6 +222,19 @@ func (all *Drains) died(gone departure) Ending {
 	return Ending{}
 }
 
+// stalledOut returns the Ending of a stalled backend.
+func (all *Drains) stalledOut(d *drain, gone departure) Ending {
+	silent := all.nodes[gone.node].silent
+	if silent.IsZero() {
+		return Ending{}
+	}
+	at := later(silent.Add(d.grace), gone.since)
+	if d.grace < StallGrace {
+		at = later(at, d.retimed)
+	}
+	return Ending{DeadNode, at, gone.pod}
+}
+
 // first returns the earliest Ending of a Service that has yet to be swept.
 func (all *Drains) first(d *drain) (first Ending) {
 	add := func(e Ending) {
@@ -192,6 +244,12 @@ func (all *Drains) first(d *drain) (first Ending) {
 	}
 	if d.timeout != nil {
 		add(d.timedOut(departure{since: d.annotated}))
+	}
+	if len(d.newAt) > 0 {
+		add(Ending{Reason: DrainTimeout, At: d.annotated}) // this sweep only looks for inherited connections
+	}
+	for _, gone := range d.stalled {
+		add(all.stalledOut(d, gone))
 	}
 	for _, gone := range d.unused {
 		add(d.timedOut(gone))
@@ -207,10 +265,14 @@ func (all *Drains) Next() time.Time { return all.next.At }
 
 // Due returns the Services that may have connections to end. It leaves out those that are not programmed yet, because
 // their clients would connect to the same backends again.
-func (all *Drains) Due(now time.Time, held func(ServiceName) bool) map[ServiceName]*Service {
+//
+// admit is asked for the namespace of each Service whose own timer has expired, and may postpone it. The Services of
+// TCPRoutes and UDPRoutes follow their backends' Services without that question.
+func (all *Drains) Due(now time.Time, held func(ServiceName) bool,
+	admit func(namespace string) bool) map[ServiceName]*Service {
 	due := map[ServiceName]*Service{}
 	for name, d := range all.services {
-		if all.first(d).Due(now) && !held(name) {
+		if all.first(d).Due(now) && !held(name) && admit(name.Namespace) {
 			due[name] = all.seen.Service(name)
 		}
 	}
@@ -228,8 +290,13 @@ func (all *Drains) Due(now time.Time, held func(ServiceName) bool) map[ServiceNa
 // Swept records that the connections of some Services have ended, as far as they were due at a time.
 func (all *Drains) Swept(services map[ServiceName]*Service, at time.Time) {
 	for name := range services {
-		if d := all.services[name]; d != nil {
-			d.swept = at
+		d := all.services[name]
+		if d == nil {
+			continue
+		}
+		d.swept = later(d.swept, at)
+		if d.annotated.Before(at) {
+			d.newAt = nil // from now on, the backends that have left are forgotten
 		}
 	}
 	all.scheduleAll()
@@ -238,8 +305,8 @@ func (all *Drains) Swept(services map[ServiceName]*Service, at time.Time) {
 // Ending returns when a connection ends, if nothing changes.
 func (all *Drains) Ending(c Connection) Ending {
 	e := all.known(c.Service, c.BackendKey)
-	if d := all.services[c.Service]; d != nil && d.timeout != nil && d.used[c.BackendKey] == nil {
-		if _, known := d.unused[c.BackendKey]; !known && (c.Via == Frontend{} || slices.Contains(d.unknownAt, c.Via)) {
+	if d := all.services[c.Service]; d.isUnknown(c.BackendKey) && !c.Inherited {
+		if c.Via == (Frontend{}) || slices.Contains(d.unknownAt, c.Via) {
 			e = e.or(d.timedOut(departure{since: d.annotated}))
 		}
 	}
@@ -249,6 +316,26 @@ func (all *Drains) Ending(c Connection) Ending {
 	return e
 }
 
+// isUnknown reports whether a Service has a drain timeout, and has neither a backend nor a record of its departure.
+func (d *drain) isUnknown(key BackendKey) bool {
+	if d == nil || d.timeout == nil {
+		return false
+	}
+	_, left := d.unused[key]
+	return d.used[key] == nil && !left
+}
+
+// PredatesService reports whether a connection is certain to be older than the Service that has its ClusterIP now:
+// Drains has seen the Service get the address, and every backend since then, and the connection leads to none of them.
+// This proof needs no clock, but it is possible only until the Service's first sweep.
+func (all *Drains) PredatesService(c Connection) bool {
+	d := all.services[c.Service]
+	if !d.isUnknown(c.BackendKey) || all.sharing[c.Service] {
+		return false
+	}
+	return slices.Contains(d.newAt, c.Via)
+}
+
 // known returns the Ending of a backend whose departure from a Service was seen.
 func (all *Drains) known(service ServiceName, key BackendKey) (e Ending) {
 	if d := all.services[service]; d != nil {
@@ -256,6 +343,7 @@ func (all *Drains) known(service ServiceName, key BackendKey) (e Ending) {
 		if gone, ok := d.unused[key]; ok {
 			e = e.or(d.timedOut(gone))
 		}
+		e = e.or(all.stalledOut(d, d.stalled[key]))
 	}
 	return e
 }

@@ -16,6 +16,7 @@ type drainWorld struct {
 	peers      []Peer
 	drains     *Drains
 	held       bool
+	protocol   Protocol // of the backends
 	via        Frontend // of the connections
 }
 
@@ -24,7 +25,7 @@ func drainBackend(name string) netip.AddrPort {
 }
 
 func newDrainWorld() *drainWorld {
-	w := &drainWorld{base: Empty(), view: Empty(), drains: NewDrains(false), service: Service{
+	w := &drainWorld{base: Empty(), view: Empty(), drains: NewDrains(false), protocol: TCP, service: Service{
 		Name: ServiceName{"shop", "db"}, Frontends: []Frontend{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Protocol: TCP}},
 		Slices: []*BackendSlice{{}}}}
 	for _, node := range []string{"a", "b", "c"} {
@@ -60,7 +61,7 @@ func (w *drainWorld) do(word string) {
 		w.peers = append(slices.DeleteFunc(slices.Clone(w.peers), func(p Peer) bool { return p.NodeName == name }),
 			Peer{NodeName: name, State: states[state]})
 	case word[1] == '=':
-		b := Backend{Addr: drainBackend(name), Protocol: TCP, NodeName: name, Hints: &Hints{Nodes: []string{name}},
+		b := Backend{Addr: drainBackend(name), Protocol: w.protocol, NodeName: name, Hints: &Hints{Nodes: []string{name}},
 			Ready: state == "ready" || state == "reused", Serving: state != "unready", Terminating: state == "terminating"}
 		all := slices.DeleteFunc(slices.Clone(w.service.Slices[0].Backends), func(o Backend) bool { return o.Addr == b.Addr })
 		if state == "reused" {
@@ -74,6 +75,8 @@ func (w *drainWorld) do(word string) {
 		panic("unknown change " + word)
 	}
 }
+
+func admitAll(string) bool { return true }
 
 // play makes the changes "SECOND CHANGE..., SECOND CHANGE...", and sweeps whenever Next says so. It returns which of
 // the connections to the first backends have ended, and the number of sweeps.
@@ -96,7 +99,7 @@ func (w *drainWorld) play(script string, through ServiceName) (ended string, swe
 		if next := w.drains.Next(); next.IsZero() || next.After(now) {
 			continue
 		}
-		due := w.drains.Due(now, func(ServiceName) bool { return w.held })
+		due := w.drains.Due(now, func(ServiceName) bool { return w.held }, admitAll)
 		sweeps += min(len(due), 1)
 		open = slices.DeleteFunc(open, func(b Backend) bool {
 			e := w.drains.Ending(Connection{Service: through, Via: w.via, BackendKey: b.Key()})
@@ -226,6 +229,83 @@ func TestDrainingAtAnExternalAddress(t *testing.T) {
 		w.via = Frontend{Addr: netip.MustParseAddrPort("192.0.2.1:80"), Protocol: TCP, Kind: LoadBalancer}
 		if got, _ := w.play(script, w.service.Name); got != want {
 			t.Errorf("%s: ended %q, want %q", script, got, want)
+		}
+	}
+}
+
+func TestAFlowLeavesASilentNodeAfterTheGrace(t *testing.T) {
+	for _, c := range []struct{ name, script, want string }{
+		{"by default", "0 a=ready b=ready, 10 a~silent", "a at 20: dead_node"},
+		{"a shorter drain timeout", "0 3s a=ready b=ready, 10 a~silent", "a at 13: drain_timeout"},
+		{"a longer drain timeout", "0 1m a=ready b=ready, 10 a~silent", "a at 20: dead_node"},
+		{"another change does not delay it", "0 a=ready b=ready, 10 a~silent, 15 c=ready", "a at 20: dead_node"},
+		{"a heartbeat restarts the timer", "0 a=ready b=ready, 10 a~silent, 19 a~fit, 21 a~silent", "a at 31: dead_node"},
+		{"another backend comes late", "0 a=ready, 10 a~silent, 50 b=ready", "a at 50: dead_node"},
+		{"the new backends come first", "0 a=ready b=ready, 10 a~silent held, 30 programmed", "a at 30: dead_node"},
+
+		{"a stall of 9 s", "0 a=ready b=ready, 10 a~silent, 19 a~fit", ""},
+		{"no other backend", "0 a=ready b=unready, 10 a~silent", ""},
+		{"only the agent is gone", "0 a=ready b=ready, 10 a~stopped", ""},
+		{"this node is cut off", "0 a=ready b=ready c=ready, 10 a~silent b~silent c~cut", ""},
+		{"it is turned off", "0 keep a=ready b=ready, 10 a~silent", ""},
+	} {
+		for _, protocol := range []Protocol{UDP, SCTP} {
+			w := newDrainWorld()
+			w.protocol, w.service.Frontends[0].Protocol = protocol, protocol
+			if got, _ := w.play(c.script, w.service.Name); got != c.want {
+				t.Errorf("%s, %s: ended %q, want %q", c.name, protocol, got, c.want)
+			}
+		}
+	}
+}
+
+func TestTheFlowOfAUDPRouteLeavesASilentNode(t *testing.T) {
+	w := newDrainWorld()
+	w.protocol, w.service.Frontends[0].Protocol = UDP, UDP
+	got, _ := w.play("0 a=ready b=ready, 10 a~silent", ServiceName{"gateways", "one"})
+	if want := "a at 20: dead_node"; got != want {
+		t.Errorf("ended %q, want %q", got, want)
+	}
+}
+
+func TestOnlyAWitnessOfAServicesCreationKnowsWhatPredatesIt(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		restart, swept  bool
+		changes, result string
+	}{
+		{name: "a new Service", changes: "1h a=ready", result: "bc"},
+		{name: "a backend has left since", changes: "1h a=ready b=ready, b=removed", result: "c"},
+		{name: "the annotation comes later", changes: "a=ready, 1h"},
+		{name: "the process starts later", restart: true, changes: "1h a=ready"},
+		{name: "departures may be forgotten", swept: true, changes: "0s a=ready b=ready, b=removed"},
+	} {
+		w, now := newDrainWorld(), time.Unix(0, 0)
+		if !c.restart {
+			w.drains.Update(w.base, now)
+		}
+		for step := range strings.SplitSeq(c.changes, ", ") {
+			for word := range strings.FieldsSeq(step) {
+				w.do(word)
+			}
+			w.publish(now)
+		}
+
+		now = now.Add(time.Millisecond)
+		due := w.drains.Due(now, func(ServiceName) bool { return false }, admitAll)
+		if c.swept {
+			w.drains.Swept(due, now)
+		}
+		got := ""
+		for _, name := range []string{"a", "b", "c"} {
+			connection := Connection{Service: w.service.Name, Via: w.service.Frontends[0],
+				BackendKey: BackendKey{drainBackend(name), TCP}}
+			if due[w.service.Name] != nil && w.drains.PredatesService(connection) {
+				got += name
+			}
+		}
+		if got != c.result {
+			t.Errorf("%s: the connections to %q predate the Service, want %q", c.name, got, c.result)
 		}
 	}
 }

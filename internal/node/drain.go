@@ -20,6 +20,13 @@ func (n *Node) openDrainer() {
 			Report: func(problem string) { n.cfg.Board.Note(n.Name(), n.drainer.Name(), problem) }})
 		c.Tables = append(c.Tables, r)
 		n.run("resets", r.Run)
+
+		inherited, err := reset.OpenInherited(n.netns, n.proxy)
+		if err != nil {
+			n.cfg.Log.Warn("cannot read which connections belong to deleted Services; they may be reset", "error", err)
+		}
+		c.Inherited = inherited
+		n.run("inherited connections", inherited.Run)
 	}
 	n.drainer = drainer.New(c)
 	n.run("drain", n.drainer.Run)

@@ -24,7 +24,7 @@ func (w *world) expectDrained(service string, client io.Reader) error {
 	w.t.Helper()
 	eventually(w.t, "one connection to the backend", func() bool { return len(w.backendsOf(service)) == 1 })
 	w.edit(func(e *model.Edit) { e.SetService(newService(service, nobody(w.t))) })
-	w.Backends().End(w.backendsOf(service))
+	w.Backends().End(w.backendsOf(service), func([]model.Connection, error) {})
 	_, err := io.ReadAll(client)
 	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
 		w.t.Errorf("the client still waits: %v", err)

@@ -182,7 +182,8 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 	}
 	if cfg.Host {
 		c.DataPath = nodes.DataPath{Addrs: cfg.DNSAddrs(),
-			Tables: append([]string{kernel.DefaultTable, listen.RedirectTable, reset.Table}, policykernel.Tables()...)}
+			Tables: append([]string{kernel.DefaultTable, listen.RedirectTable, reset.Table, reset.InheritedTable},
+				policykernel.Tables()...)}
 	}
 	for i, n := range cfg.Nodes {
 		c.Nodes = append(c.Nodes, nodes.Node{Name: n.Name, Addrs: n.Addrs, PodCIDRs: cfg.NodePodCIDRs(i), Host: cfg.Host})

@@ -33,6 +33,21 @@ func (c operated) installOldAgents(t *testing.T, flags ...string) (upgrade func(
 	return func() { setImage(c.agentImage() + ":latest") }
 }
 
+// isolateClients lets kube-router deny all ingress to the clients of the databases, as a policy does on k3s.
+func (c operated) isolateClients(t *testing.T) {
+	policy := c.write(t, "isolate.yaml", `apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: isolate-clients}
+spec: {podSelector: {matchLabels: {isolated: "true"}}, policyTypes: [Ingress]}
+`)
+	for _, namespace := range []string{databases.Drained, databases.Plain} {
+		c.Kubectl(t, "--namespace="+namespace, "label", "pod/clients", "isolated=true")
+		c.Kubectl(t, "--namespace="+namespace, "apply", "--filename="+policy)
+	}
+	c.EnforcePolicies(t)
+	c.Nodes[0].Eventually(t, "sh", "-c", `[ "$(iptables-save | grep -c 'nw policy isolate-clients')" = 2 ]`)
+}
+
 // TestLongConnections shows which events end the connections to PostgreSQL and Redis, and that gRPC is balanced.
 func TestLongConnections(t *testing.T) {
 	c := newWithFlannel(t, databases.Image, grpcguide.Image)
@@ -75,9 +90,11 @@ func TestLongConnections(t *testing.T) {
 
 	c.Kubectl(t, "create", "namespace", "controllers-are-back")
 	c.Outside.Eventually(t, c.kubectl("get", "--namespace=controllers-are-back", "serviceaccount/default")...)
+	c.isolateClients(t)
 	db.MoveLabel(t)
 	admin := commands{c.Cluster, t, "admin"}
 	admin.expect("explain db:5432 --from pod/clients -n plain", 0, "node1 still forwards 50 connections")
 	admin.expect("flows svc/drained/db", 0, "ended .* because of minato.io/drain-timeout")
+	c.Nodes[0].Run(t, "sysctl", "-qw", "net.netfilter.nf_conntrack_tcp_loose=0")
 	db.KillNode(t, func() { server.SwitchOff(t) })
 }

@@ -3,6 +3,7 @@
 package netns_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -28,6 +30,9 @@ import (
 type drainWorld struct {
 	*world
 	drainer        *drainer.Drainer
+	inherited      *reset.Inherited
+	stopDrainer    func()
+	report         func(problem string) // gets the problems of the resets
 	remote, behind netns.NS
 	accepted       chan net.Conn
 }
@@ -43,18 +48,11 @@ func newDrainWorld(t *testing.T) *drainWorld {
 	w.remote, w.behind = w.beyond("remote", "10.244.3.", "fd00:244:3::"), w.beyond("behind", "192.0.2.", "2001:db8::")
 	w.run(w.outside, "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1", `nft add table inet firewall {
 		chain forward { type filter hook forward priority 0 ; ct state invalid drop ; } ; }`)
-	r := reset.New(reset.Config{Netns: w.node, Dataplane: w.dp, Report: func(problem string) {
-		if problem != "" {
-			t.Error(problem)
-		}
-	}})
-	w.drainer = drainer.New(drainer.Config{Tables: []drainer.Table{r}, Paused: func() bool { return false },
-		Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	w.report = func(problem string) { t.Error(problem) }
+	w.startDrainer()
 	servers := []netns.NS{w.pod(2), w.pod(3), w.remote}
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	running.Go(func() { r.Run(t.Context()) })
-	running.Go(func() { w.drainer.Run(t.Context()) })
 	for _, ns := range servers {
 		for _, network := range []string{"tcp4", "tcp6"} {
 			l, err := ns.Listen(t.Context(), network, ":8080")
@@ -72,6 +70,53 @@ func newDrainWorld(t *testing.T) *drainWorld {
 	return w
 }
 
+// startDrainer starts a Drainer as a new process would.
+func (w *drainWorld) startDrainer() {
+	report := w.report
+	r := reset.New(reset.Config{Netns: w.node, Dataplane: w.dp, Report: func(problem string) {
+		if problem != "" {
+			report(problem)
+		}
+	}})
+	var err error
+	if w.inherited, err = reset.OpenInherited(w.node, w.dp); err != nil {
+		w.t.Fatal(err)
+	}
+	d := drainer.New(drainer.Config{Tables: []drainer.Table{r}, Inherited: w.inherited,
+		Paused: func() bool { return false }, Log: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
+
+	ctx, cancel := context.WithCancel(w.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { r.Run(ctx) })
+	running.Go(func() { d.Run(ctx) })
+	w.drainer = d
+	w.stopDrainer = func() {
+		cancel()
+		running.Wait()
+	}
+	w.t.Cleanup(w.stopDrainer)
+}
+
+// publish lets the Drainer see a change of the node's snapshot.
+func (w *drainWorld) publish(change func()) {
+	w.drainer.Withdraw(w.t.Context(), nil)
+	change()
+	w.drainer.Publish(w.t.Context(), w.snap, func(model.ServiceName) bool { return false })
+}
+
+func (w *drainWorld) await(what string, done func() bool) {
+	w.t.Helper()
+	for end := time.Now().Add(time.Minute); !done(); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			w.t.Fatalf("waited in vain until %s", what)
+		}
+	}
+}
+
+func (w *drainWorld) hasTable(name string) bool {
+	return strings.Contains(netnstest.Run(w.t, w.node, "nft", "list", "ruleset"), name)
+}
+
 func (w *drainWorld) beyond(name, net4, net6 string) netns.NS {
 	ns := netnstest.Namespace(w.t, name)
 	netnstest.Link(w.t, w.outside, name, net4+"1/24", ns, "eth0", net4+"2/24")
@@ -85,8 +130,11 @@ func (w *drainWorld) beyond(name, net4, net6 string) netns.NS {
 
 // database applies a dual-stack Service with the drain timeout 0s, at 10.96.0.ID and fd00:96::ID.
 func (w *drainWorld) database(id int, endpoints []string) {
-	w.drainer.Withdraw(w.t.Context(), nil)
-	w.apply(w.service(fmt.Sprint("db", id), id, func(s *model.Service) {
+	w.publish(func() { w.apply(w.databaseService(fmt.Sprint("db", id), id, endpoints)) })
+}
+
+func (w *drainWorld) databaseService(name string, id int, endpoints []string) *model.Service {
+	return w.service(name, id, func(s *model.Service) {
 		ip := netip.MustParseAddr(fmt.Sprint("fd00:96::", id))
 		s.DrainTimeout, s.ClusterIPs = new(time.Duration), append(s.ClusterIPs, ip)
 		for i, a := range []netip.Addr{ip, netip.IPv6Unspecified()} {
@@ -94,8 +142,7 @@ func (w *drainWorld) database(id int, endpoints []string) {
 			f.Addr = netip.AddrPortFrom(a, f.Addr.Port())
 			s.Frontends = append(s.Frontends, f)
 		}
-	}, endpoints...))
-	w.drainer.Publish(w.t.Context(), w.snap, func(model.ServiceName) bool { return false })
+	}, endpoints...)
 }
 
 // session is both ends of a connection. Neither sends keep-alives.
@@ -195,11 +242,152 @@ func TestClientsOfADeadNodeAreReset(t *testing.T) {
 	for _, s := range all {
 		w.expectReset(s.client)
 	}
-	end := time.Now().Add(time.Minute)
-	for strings.Contains(netnstest.Run(t, w.node, "nft", "list", "ruleset"), reset.Table) {
-		if time.Now().After(end) {
-			t.Fatal("the rules for the resets stay")
+	w.await("the rules for the resets are gone", func() bool { return !w.hasTable(reset.Table) })
+	if n := len(w.drainer.History()); n != len(all) {
+		t.Errorf("%d of %d connections are reported as ended", n, len(all))
+	}
+}
+
+// isolate gives a pod the rules that kube-router has for an ingress policy without peers.
+// TestLongConnections in test/cluster runs the real one.
+func (w *drainWorld) isolate(pod int) {
+	for tool, addr := range map[string]string{"iptables": "10.244.1.", "ip6tables": "fd00:244:1::"} {
+		addr += fmt.Sprint(pod)
+		for _, rule := range []string{
+			"-N POD",
+			"-A POD -m conntrack --ctstate INVALID -j DROP",
+			"-A POD -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+			"-A POD -p ipv6-icmp -j ACCEPT",
+			"-A POD -m addrtype --src-type LOCAL -d " + addr + " -j ACCEPT",
+			"-A POD -s " + addr + " -j MARK --set-xmark 0x10000/0x10000",
+			"-A POD -m mark ! --mark 0x10000/0x10000 -j REJECT",
+			"-A POD -j MARK --set-xmark 0/0x10000",
+			"-A OUTPUT -d " + addr + " -j POD",
+			"-A FORWARD -d " + addr + " -j POD",
+			"-A INPUT -s " + addr + " -j POD",
+			"-A OUTPUT -s " + addr + " -j POD",
+			"-A FORWARD -s " + addr + " -j POD",
+		} {
+			w.run(w.node, tool+" -w "+rule)
 		}
-		time.Sleep(time.Second)
+	}
+}
+
+func TestAClientWithAnIngressPolicyIsReset(t *testing.T) {
+	w := newDrainWorld(t)
+	client := w.pod(9)
+	w.isolate(9)
+	ended := 0
+	for _, loose := range []int{1, 0} {
+		for _, backend := range [][]string{localBackend, remoteBackend} {
+			t.Log("nf_conntrack_tcp_loose:", loose, "backend:", backend)
+			w.run(w.node, fmt.Sprint("sysctl -qw net.netfilter.nf_conntrack_tcp_loose=", loose))
+			w.database(1, backend)
+			all := []session{w.connect(client, nil, "10.96.0.1:80"), w.connect(client, nil, "[fd00:96::1]:80")}
+
+			w.database(1, nextBackend)
+			for _, s := range all {
+				w.expectReset(s.client)
+				w.expectReset(s.server)
+			}
+			ended += len(all)
+			w.await("the connections are reported", func() bool { return len(w.drainer.History()) == ended })
+		}
+	}
+}
+
+func TestAClientThatGetsNoResetIsNotReportedAsEnded(t *testing.T) {
+	w := newDrainWorld(t)
+	var problem atomic.Value
+	w.stopDrainer()
+	w.report = func(text string) { problem.Store(text) }
+	w.startDrainer()
+
+	w.database(1, remoteBackend)
+	reachable := w.connect(w.pod(2), nil, "10.96.0.1:80")
+	w.connect(w.pod(8), nil, "10.96.0.1:80")
+	writer := w.connect(w.pod(9), nil, "10.96.0.1:80")
+	w.run(w.pod(8), "nft add table ip deaf { chain input { type filter hook input priority 0 ; policy drop ; } ; }")
+	w.run(w.node, `nft add table ip firewall { chain output { type filter hook output priority 0 ;
+		ip daddr 10.244.1.9 drop ; } ; }`)
+
+	w.database(1, nextBackend)
+	w.expectReset(reachable.client)
+	io.WriteString(writer.client, "a query") // the firewall drops the reset too
+	w.await("the rules for the resets are gone", func() bool { return !w.hasTable(reset.Table) })
+
+	history := w.drainer.History()
+	if len(history) != 1 || history[0].Client.String() != reachable.client.LocalAddr().String() {
+		t.Errorf("reported as ended: %v, want only %s", history, reachable.client.LocalAddr())
+	}
+	if text, _ := problem.Load().(string); !strings.Contains(text, "firewall") {
+		t.Errorf("the status says %q", text)
+	}
+}
+
+func TestARestartSparesTheConnectionsOfADeletedService(t *testing.T) {
+	w := newDrainWorld(t)
+	connect := func() []session {
+		return []session{w.connect(w.pod(9), nil, "10.96.0.1:80"), w.connect(w.pod(9), nil, "[fd00:96::1]:80")}
+	}
+	deleted := w.databaseService("deleted", 1, localBackend)
+	deleted.DrainTimeout = nil
+	w.publish(func() { w.apply(deleted) })
+	old := connect()
+	w.publish(func() {
+		w.snap = w.snap.With(func(e *model.Edit) { e.DeleteService(deleted.Name) })
+		w.programmed()
+	})
+
+	w.database(1, remoteBackend)
+	own := connect()
+	w.await("the old connections are recorded", func() bool { return w.hasTable(reset.InheritedTable) })
+	w.stopDrainer()
+	w.startDrainer()
+	if err := w.inherited.Prune(); err != nil {
+		t.Fatal(err)
+	}
+	w.database(1, nextBackend) // the new process has never seen the first endpoint
+
+	for _, s := range own {
+		w.expectReset(s.client)
+	}
+	w.await("the resets are reported", func() bool { return len(w.drainer.History()) >= len(own) })
+	for _, s := range old {
+		w.expectOpen(s)
+		s.client.Close()
+		s.server.Close()
+	}
+	w.await("the record is gone", func() bool { return w.inherited.Prune() == nil && !w.hasTable(reset.InheritedTable) })
+}
+
+func TestAUDPClientLeavesASilentNode(t *testing.T) {
+	w := newDrainWorld(t)
+	netnstest.ServeUDP(t, w.remote, "remote", remoteBackend[0]+":8080")
+	netnstest.ServeUDP(t, w.pod(3), "next", nextBackend[0]+":8080")
+	client, err := w.pod(9).DialContext(t.Context(), "udp", "10.96.0.1:80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	answers := func(name string) bool {
+		answer := make([]byte, 100)
+		io.WriteString(client, "?")
+		client.SetReadDeadline(time.Now().Add(time.Second))
+		n, _ := client.Read(answer)
+		return strings.Contains(string(answer[:n]), name)
+	}
+	w.publish(func() { w.apply(w.service("quic", 1, nil, remoteBackend[0])) })
+	w.await("the first backend answers", func() bool { return answers("remote") })
+
+	w.publish(func() { w.apply(w.service("quic", 1, nil, remoteBackend[0], nextBackend[0])) })
+	silent := time.Now()
+	w.publish(func() {
+		w.snap = w.snap.WithSilent([]string{"node2"}, model.Empty())
+		w.programmed()
+	})
+	w.await("the next backend answers", func() bool { return answers("next") })
+	if after := time.Since(silent); after < model.StallGrace {
+		t.Errorf("the flow has moved after %s", after)
 	}
 }

@@ -9,15 +9,14 @@ package drainer
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"maps"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"minato/internal/model"
+	"minato/internal/sys/cputime"
 	"minato/internal/sys/wake"
 )
 
@@ -25,15 +24,25 @@ import (
 type Table interface {
 	// List calls yield for each connection through one of the Services.
 	List(services map[model.ServiceName]*model.Service, node *model.Node, yield func(model.Connection)) error
-	End([]model.Connection) error
+	// End ends connections, and passes them to done once their outcome is known: failure is nil if the clients have
+	// noticed. It may call done several times, from any goroutine, and after it has returned. An error means that some
+	// connections are unchanged, so that another attempt is needed.
+	End(all []model.Connection, done func(some []model.Connection, failure error)) error
+}
+
+// Inherited remembers the connections that predate their Service, also after a restart of the process.
+type Inherited interface {
+	Add([]model.Connection) error
+	Has(model.Connection) bool
 }
 
 // Config is what a Drainer works with.
 type Config struct {
-	Tables   []Table
-	KeepDead bool        // see model.NewDrains
-	Paused   func() bool // reports whether the node's snapshots are held back, so that its timers may be wrong
-	Log      *slog.Logger
+	Tables    []Table
+	Inherited Inherited   // nil without conntrack
+	KeepDead  bool        // see model.NewDrains
+	Paused    func() bool // reports whether the node's snapshots are held back, so that its timers may be wrong
+	Log       *slog.Logger
 }
 
 // Drainer ends the connections of one node or pod. Its methods may be called from any goroutine.
@@ -41,17 +50,20 @@ type Drainer struct {
 	cfg     Config
 	changed wake.Signal // the next timer is another one
 	ended   *prometheus.CounterVec
+	cpuTime func(func()) time.Duration // cputime.Of; tests have their own clock
 
-	mu      sync.Mutex
-	drains  *model.Drains
-	held    func(model.ServiceName) bool
-	round   chan struct{} // closed when the Loop's round has reached Publish; nil between rounds
-	history []Ended       // the oldest first
+	mu       sync.Mutex
+	drains   *model.Drains
+	held     func(model.ServiceName) bool
+	round    chan struct{}   // closed when the Loop's round has reached Publish; nil between rounds
+	sweeping map[string]bool // the namespaces whose sweep has not finished
+	history  []Ended         // the oldest first
 }
 
 // New returns a Drainer, which ends nothing before Run.
 func New(cfg Config) *Drainer {
-	return &Drainer{cfg: cfg, changed: wake.New(), ended: newCounter(), drains: model.NewDrains(cfg.KeepDead)}
+	return &Drainer{cfg: cfg, changed: wake.New(), ended: newCounter(), cpuTime: cputime.Of,
+		drains: model.NewDrains(cfg.KeepDead), sweeping: map[string]bool{}}
 }
 
 // Name names the component in the status.
@@ -79,122 +91,10 @@ func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	return nil
 }
 
-const (
-	// gather joins the changes of one event, such as an endpoint that moves to another EndpointSlice.
-	gather = 100 * time.Millisecond
-	retry  = time.Second
-	// Lists take one part in share of the time. After a quiet time, they may take burst without a pause.
-	share = 25
-	burst = time.Second
-)
-
-// Run ends connections until ctx ends, and then returns nil.
-func (d *Drainer) Run(ctx context.Context) error {
-	paidUntil := time.Now()
-	for d.awaitTimer(ctx) && wake.Sleep(ctx, max(gather, time.Until(paidUntil)-share*burst)) == nil {
-		start := time.Now()
-		if paidUntil.Before(start) {
-			paidUntil = start
-		}
-		if d.cfg.Paused() {
-			_ = wake.Sleep(ctx, retry) // the loop sees whether ctx has ended
-			continue
-		}
-		listing, err := d.sweep(ctx, start)
-		paidUntil = paidUntil.Add(share * listing)
-		if err != nil && ctx.Err() == nil {
-			d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
-			_ = wake.Sleep(ctx, retry)
-		}
-	}
-	return nil
-}
-
-// awaitTimer returns false if ctx ends first.
-func (d *Drainer) awaitTimer(ctx context.Context) bool {
-	for {
-		d.mu.Lock()
-		next := d.drains.Next()
-		d.mu.Unlock()
-		var expired <-chan time.Time
-		if !next.IsZero() {
-			expired = time.After(time.Until(next))
-		}
-		select {
-		case <-ctx.Done():
-			return false
-		case <-expired:
-			return true
-		case <-d.changed:
-		}
-	}
-}
-
-// sweep lists each Table once for all Services that are due, and returns how long the lists took.
-func (d *Drainer) sweep(ctx context.Context, now time.Time) (listing time.Duration, err error) {
-	d.mu.Lock()
-	due, node := d.drains.Due(now, d.held), d.drains.Snapshot().Node
-	d.mu.Unlock()
-	for i := 0; i < len(d.cfg.Tables) && len(due) > 0; i++ {
-		t, start := d.cfg.Tables[i], time.Now()
-		var found []model.Connection
-		err = errors.Join(err, t.List(due, node, func(c model.Connection) {
-			if d.Ending(c).Due(now) {
-				found = append(found, c)
-			}
-		}))
-		listing += time.Since(start)
-		if len(found) > 0 && d.awaitRound(ctx) {
-			err = errors.Join(err, d.end(t, found, due, now))
-		}
-	}
-	if err == nil {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.drains.Swept(due, now)
-	}
-	return listing, err
-}
-
-// awaitRound waits for Publish if a round is under way. That round may have programmed a new backend, which would look
-// like one that is long gone. It returns false if ctx ends first.
-func (d *Drainer) awaitRound(ctx context.Context) bool {
-	d.mu.Lock()
-	round := d.round
-	d.mu.Unlock()
-	if round != nil {
-		select {
-		case <-round:
-		case <-ctx.Done():
-		}
-	}
-	return ctx.Err() == nil
-}
-
-// end ends the connections that are still due. It removes the Services that are held by now from due.
-func (d *Drainer) end(t Table, found []model.Connection, due map[model.ServiceName]*model.Service,
-	now time.Time) error {
-	d.mu.Lock()
-	held := d.held
-	d.mu.Unlock()
-	maps.DeleteFunc(due, func(name model.ServiceName, _ *model.Service) bool { return held(name) })
-	var ended []Ended
-	confirmed := found[:0]
-	for _, c := range found {
-		if e := d.Ending(c); e.Due(now) && due[c.Service] != nil {
-			e.At = now
-			confirmed, ended = append(confirmed, c), append(ended, Ended{c, e})
-		}
-	}
-	if err := t.End(confirmed); err != nil {
-		return err
-	}
-	d.record(ended)
-	return nil
-}
-
 // Ending returns when a connection ends, if nothing changes.
 func (d *Drainer) Ending(c model.Connection) model.Ending {
+	c.Inherited = d.cfg.Inherited != nil && d.cfg.Inherited.Has(c)
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.drains.Ending(c)

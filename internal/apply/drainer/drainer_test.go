@@ -1,28 +1,38 @@
 package drainer
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
 	"minato/internal/model"
 )
 
-const listTime = 200 * time.Millisecond
+// listTime is about that of 200,000 flows.
+const listTime = 400 * time.Millisecond
 
 // world is a Drainer with a Table, in which the backends of Services differ by their ports.
 type world struct {
 	*Drainer
 	t             *testing.T
 	snapshot      *model.Snapshot
+	log           bytes.Buffer
 	lists         atomic.Int64
 	paused, fails atomic.Bool
+	starved       atomic.Bool // lists use hardly any CPU time, although they take as long
+	idle          atomic.Bool // lists take no time
+	unreachable   atomic.Bool // clients do not notice an end
 
 	table sync.Mutex
 	open  []model.Connection
@@ -31,16 +41,28 @@ type world struct {
 func run(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, snapshot: model.Empty()}
-		w.Drainer = New(Config{Tables: []Table{w}, Paused: w.paused.Load, Log: slog.New(slog.DiscardHandler)})
+		w.Drainer = New(Config{Tables: []Table{w}, Paused: w.paused.Load, Log: slog.New(slog.NewTextHandler(&w.log, nil))})
+		w.cpuTime = w.measure
 		go w.Run(t.Context())
 		test(w)
 		time.Sleep(time.Minute) // for the last List
 	})
 }
 
+func (w *world) measure(list func()) time.Duration {
+	start := time.Now()
+	list()
+	if w.starved.Load() {
+		return time.Millisecond
+	}
+	return time.Since(start)
+}
+
 func (w *world) List(services map[model.ServiceName]*model.Service, _ *model.Node, yield func(model.Connection)) error {
 	w.lists.Add(1)
-	time.Sleep(listTime)
+	if !w.idle.Load() {
+		time.Sleep(listTime)
+	}
 	if w.fails.Load() {
 		return errors.New("no buffer space")
 	}
@@ -54,7 +76,19 @@ func (w *world) List(services map[model.ServiceName]*model.Service, _ *model.Nod
 	return nil
 }
 
-func (w *world) End(all []model.Connection) error {
+// crowded is a namespace with so many connections that they take long to end.
+const crowded = "crowded"
+
+func (w *world) End(all []model.Connection, done func([]model.Connection, error)) error {
+	if all[0].Service.Namespace == crowded {
+		time.Sleep(10 * time.Second)
+	}
+	var failure error
+	if w.unreachable.Load() {
+		failure = errors.New("no answer")
+	}
+	done(all, failure)
+
 	w.table.Lock()
 	defer w.table.Unlock()
 	w.open = slices.DeleteFunc(w.open, func(c model.Connection) bool { return slices.Contains(all, c) })
@@ -110,7 +144,7 @@ func TestAFlappingLabelTakesAtMostATwentiethOfTheTime(t *testing.T) {
 		if busy := time.Duration(w.lists.Load()) * listTime; busy > flaps*pause/20 {
 			t.Errorf("lists took %s of %s", busy, flaps*pause)
 		}
-		w.expectOpen(2*share*listTime, flaps-1)
+		w.expectOpen(2*namespacePeriod*listTime, flaps-1)
 		if n := len(w.History()); n != historySize {
 			t.Errorf("the history has %d connections", n)
 		}
@@ -123,7 +157,7 @@ func TestABackendThatIsProgrammedButNotPublishedKeepsItsConnections(t *testing.T
 		publish := w.program("shop", 2)
 		w.expectOpen(time.Minute, 1, 2)
 		publish()
-		w.expectOpen(time.Second, 2) // the wait has cost no credit
+		w.expectOpen(2*time.Second, 2) // the wait has cost no credit
 	})
 }
 
@@ -136,6 +170,120 @@ func TestConnectionsEndAfterAPauseOrAnError(t *testing.T) {
 			w.expectOpen(3*time.Second, uint16(i), uint16(i+1))
 			obstacle.Store(false)
 			w.expectOpen(3*time.Second, uint16(i+1))
+		}
+	})
+}
+
+// failOver moves the label of a namespace's Service. stillOpen reports whether an older connection is left.
+func (w *world) failOver(namespace string, port uint16) (stillOpen func() bool) {
+	w.program(namespace, port)()
+	return func() bool {
+		w.table.Lock()
+		defer w.table.Unlock()
+		return slices.ContainsFunc(w.open, func(c model.Connection) bool {
+			return c.Service.Namespace == namespace && c.Backend.Port() != port
+		})
+	}
+}
+
+// flap changes the Service of each namespace once a second, one after the other.
+func (w *world) flap(namespaces []string, from, seconds uint16) {
+	for port := from; port < from+seconds; port++ {
+		for _, namespace := range namespaces {
+			w.program(namespace, port)()
+			time.Sleep(time.Second / time.Duration(len(namespaces)))
+		}
+	}
+}
+
+func tenants(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprint("tenant", i))
+	}
+	return names
+}
+
+func TestAFailoverDoesNotWaitForOtherNamespaces(t *testing.T) {
+	for name, flapping := range map[string][]string{"one": tenants(1), "twenty": tenants(20), crowded: {crowded}} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(w *world) {
+				w.program("shop", 0)()
+				const period = 31 // seconds; the failovers meet different phases of the others' lists
+				for i := range uint16(20) {
+					w.flap(flapping, i*period, period-2)
+					stillOpen := w.failOver("shop", i+1)
+					w.flap(flapping, (i+1)*period-2, 2)
+					if stillOpen() {
+						t.Errorf("failover %d takes more than 2 s", i)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestAllNamespacesTogetherUseATenthOfACPU(t *testing.T) {
+	run(t, func(w *world) {
+		start := time.Now()
+		for _, namespace := range tenants(600) { // each one stays within its own budget
+			w.program(namespace, 1)()
+			time.Sleep(time.Second)
+		}
+		used, limit := time.Duration(w.lists.Load())*listTime, time.Since(start)/10+4*time.Second+listTime
+		if used > limit {
+			t.Errorf("lists took %s, want at most %s", used, limit)
+		}
+	})
+}
+
+func TestWaitingForACPUCostsNothing(t *testing.T) {
+	run(t, func(w *world) {
+		w.starved.Store(true)
+		for port := range uint16(100) {
+			w.program("shop", port)()
+			w.expectOpen(time.Second, port)
+		}
+	})
+}
+
+// An endpoint that moves to another EndpointSlice is missing for a moment.
+func TestAnotherNamespacesSweepSparesABriefAbsence(t *testing.T) {
+	run(t, func(w *world) {
+		w.idle.Store(true)
+		w.program("shop", 1)()
+		w.program("blog", 2)()
+		time.Sleep(time.Second)
+
+		for absentAfter := time.Duration(0); absentAfter < 3*gather; absentAfter += gather / 10 {
+			w.program("blog", 10+uint16(absentAfter.Milliseconds()))()
+			time.Sleep(absentAfter)
+			w.program("shop", 3)()
+			time.Sleep(gather / 2)
+			w.program("shop", 1)()
+			time.Sleep(time.Second)
+		}
+		for _, e := range w.History() {
+			if e.Backend.Port() == 1 {
+				t.Fatalf("ended: %v", e)
+			}
+		}
+	})
+}
+
+func TestAnEndThatFailedIsNotReportedAsEnded(t *testing.T) {
+	run(t, func(w *world) {
+		w.unreachable.Store(true)
+		w.program("shop", 1)()
+		w.program("shop", 2)()
+		w.expectOpen(time.Second, 2)
+		synctest.Wait()
+
+		counted := testutil.ToFloat64(w.ended.WithLabelValues(string(model.DrainTimeout)))
+		if counted > 0 || len(w.History()) > 0 {
+			t.Errorf("the metric is %v, and the history %v", counted, w.History())
+		}
+		if text := w.log.String(); strings.Contains(text, "ended") || !strings.Contains(text, "service=shop/db") {
+			t.Errorf("the log: %s", text)
 		}
 	})
 }

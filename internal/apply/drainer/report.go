@@ -25,24 +25,42 @@ type Ended struct {
 	model.Ending
 }
 
-func (d *Drainer) record(ended []Ended) {
+// record reports connections whose clients have noticed their end, in the metric, the log and the history.
+func (d *Drainer) record(connections []model.Connection, endings map[model.Connection]model.Ending) {
 	type cause struct {
 		service model.ServiceName
 		reason  model.EndReason
 	}
+	var ended []Ended
 	counts := map[cause]int{}
-	for _, e := range ended {
-		counts[cause{e.Service, e.Reason}]++
+	for _, c := range connections {
+		e := endings[c]
+		e.At = time.Now()
+		ended = append(ended, Ended{c, e})
+		counts[cause{c.Service, e.Reason}]++
 	}
+
 	for c, n := range counts {
 		d.ended.WithLabelValues(string(c.reason)).Add(float64(n))
 		d.cfg.Log.Info("ended connections to backends that are gone", "service", c.service.String(), "reason", c.reason,
 			"connections", n)
 	}
-	all := append(d.History(), ended...)
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	all := append(d.history, ended...)
 	d.history = slices.Clone(all[max(0, len(all)-historySize):])
+}
+
+func (d *Drainer) logFailure(connections []model.Connection, failure error) {
+	counts := map[model.ServiceName]int{}
+	for _, c := range connections {
+		counts[c.Service]++
+	}
+	for service, n := range counts {
+		d.cfg.Log.Warn("cannot reset the clients of a backend that is gone; they notice only when they write",
+			"service", service.String(), "connections", n, "error", failure)
+	}
 }
 
 // History returns the connections that were ended lately, the oldest first.

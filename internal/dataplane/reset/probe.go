@@ -19,7 +19,10 @@ import (
 // because CNI plugins use the bits of the packet mark.
 const probeNumbers = "minato-r"
 
-// probe sends one probe to both ends of each connection.
+// errFirewall is the failure of a probe that netfilter has dropped. Such a firewall also drops the reset.
+var errFirewall = errors.New("the node's firewall drops the probes; accept untracked TCP packets in its OUTPUT chain")
+
+// probe sends one probe to both ends of each connection, and records the clients whose probe has left.
 //
 // Linux's conntrack, on a router or on the backend's node, takes most ACKs with wrong numbers for invalid. But it lets
 // a repeated SYN or SYN-ACK pass. Other firewalls may do the opposite, so clients get both kinds in turn.
@@ -28,13 +31,23 @@ func (b *batch) probe(ns netns.NS) error {
 	return ns.Do(func() error {
 		sockets := rawSockets{}
 		defer sockets.close()
+
 		for _, c := range b.connections {
-			if err := sockets.send(c.Frontend, c.Client, toClient); err != nil {
+			err := sockets.send(c.Frontend, c.Client, toClient)
+			if err != nil && !errors.Is(err, errFirewall) {
 				return err
 			}
-			if err := sockets.send(c.SeenAs, c.Backend, nfnl.SYN); err != nil {
+			if err == nil {
+				b.probed[c] = true
+			}
+
+			err = sockets.send(c.SeenAs, c.Backend, nfnl.SYN)
+			if err != nil && !errors.Is(err, errFirewall) { // the client does not depend on the backend's reset
 				return err
 			}
+		}
+		if len(b.probed) < len(b.connections) {
+			return errFirewall
 		}
 		return nil
 	})
@@ -69,7 +82,7 @@ func (s rawSockets) close() {
 	clear(s)
 }
 
-// send fails only without a socket. It is normal that a dead backend cannot be reached.
+// send fails without a socket, or with errFirewall. It is normal that a dead peer cannot be reached.
 func (s rawSockets) send(from, to netip.AddrPort, flags uint8) error {
 	family, addr := netns.Sockaddr(netip.AddrPortFrom(to.Addr(), 0))
 	for range 2 {
@@ -77,6 +90,9 @@ func (s rawSockets) send(from, to netip.AddrPort, flags uint8) error {
 			return err
 		}
 		err := unix.Sendto(s[family], packet(from, to, flags), 0, addr)
+		if errors.Is(err, unix.EPERM) {
+			return errFirewall
+		}
 		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOBUFS) {
 			break
 		}

@@ -12,12 +12,14 @@
 //
 // A probe has wrong numbers, which TCP corrects with an ACK (RFC 9293, RFC 5961). A rule rejects that ACK, and the
 // kernel makes a valid reset from it. This needs no living endpoint, and works whatever nf_conntrack_tcp_loose says.
+// The rule also records who has answered, and only these connections are reported as ended.
 //
 // The rules are in a table of their own, which exists only for some seconds. So packets usually pass none of them.
 // Flows of UDP and SCTP, and unanswered ones of TCP, are only deleted: their next packet gets a new backend.
 package reset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,10 +59,14 @@ type Resetter struct {
 	batches []*batch // the oldest first; the table exists while there are any
 }
 
-// batch is the connections of one call of End.
+// batch is the connections of one transaction. End hands it over to Run.
 type batch struct {
 	connections []model.Connection
+	waiting     []model.Connection        // those whose clients have not answered yet
+	probed      map[model.Connection]bool // a probe for the client has passed the node's firewall
+	problem     error                     // of the last probes
 	round       int
+	done        func([]model.Connection, error)
 }
 
 const (
@@ -69,7 +75,7 @@ const (
 	rounds   = 16                     // in which the rules stay, for late answers and retransmissions
 )
 
-// New returns a Resetter. Without Run, it sends each probe only once.
+// New returns a Resetter. Without Run, it sends each probe only once, and misses late answers.
 func New(cfg Config) *Resetter { return &Resetter{cfg: cfg, begun: wake.New()} }
 
 // List calls yield for each open connection through one of the Services.
@@ -82,31 +88,113 @@ func (r *Resetter) List(services map[model.ServiceName]*model.Service, node *mod
 	return conntrack.Connections(r.cfg.Netns, services, node, r.cfg.Dataplane.Has, yield)
 }
 
-// End ends connections. If it can only delete their flows, it reports that: a client then notices when it writes.
-func (r *Resetter) End(all []model.Connection) error {
+// End ends connections, as drainer.Table describes. If it can only delete a flow, the client notices when it writes.
+func (r *Resetter) End(all []model.Connection, done func([]model.Connection, error)) error {
 	conn, err := nfnl.Open(r.cfg.Netns)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
+	const most = 1000 // in one transaction, for which changes of Services and other calls have to wait
+	for some := range slices.Chunk(all, most) {
+		err = errors.Join(err, r.endBatch(conn, some, done))
+	}
+	return err
+}
+
+func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([]model.Connection, error)) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	const most = 1000 // in one transaction, for which changes of Services have to wait
-	for some := range slices.Chunk(all, most) {
-		b := &batch{connections: slices.DeleteFunc(slices.Clone(some), func(c model.Connection) bool { return !c.Answered })}
-		refusal := r.cfg.Dataplane.Commit(rejections(b.connections))
-		for _, c := range some {
-			err = errors.Join(err, conn.DeleteFlow(nfnl.Flow{Family: nfnl.FamilyOf(c.Client.Addr()),
-				Protocol: uint8(c.Protocol), Src: c.Client, Dst: c.Frontend, ID: c.ID}))
-		}
-		if refusal != nil {
-			r.report(refusal)
-		} else if len(b.connections) > 0 {
-			r.report(b.probe(r.cfg.Netns))
-			r.batches = append(r.batches, b)
-			r.begun.Notify()
+
+	answered := slices.DeleteFunc(slices.Clone(all), func(c model.Connection) bool { return !c.Answered })
+	refusal := r.cfg.Dataplane.Commit(rejections(answered))
+
+	var moved, toReset []model.Connection
+	for _, c := range all {
+		failure := conn.DeleteFlow(nfnl.Flow{Family: nfnl.FamilyOf(c.Client.Addr()), Protocol: uint8(c.Protocol),
+			Src: c.Client, Dst: c.Frontend, ID: c.ID})
+		switch {
+		case failure != nil:
+			err = errors.Join(err, failure)
+		case c.Answered:
+			toReset = append(toReset, c)
+		default:
+			moved = append(moved, c)
 		}
 	}
+	done(moved, nil)
+
+	if refusal != nil {
+		r.report(refusal)
+		done(toReset, refusal)
+		return err
+	}
+	if len(answered) == 0 {
+		return err
+	}
+
+	b := &batch{connections: toReset, waiting: toReset, probed: map[model.Connection]bool{}, done: done}
+	r.runRound(b)
+	r.report(b.problem)
+	r.batches = append(r.batches, b)
+	r.begun.Notify()
+	return err
+}
+
+// errNoAnswer is the failure of a connection whose probes have left the node.
+var errNoAnswer = errors.New("the client did not answer the probes; it is gone, or a firewall drops them")
+
+// runRound probes and confirms. After the last round, the connections that are left have failed.
+func (r *Resetter) runRound(b *batch) {
+	if b.round < probes {
+		b.problem = b.probe(r.cfg.Netns)
+	}
+	err := b.confirm(r.cfg.Netns)
+
+	b.round++
+	if b.round < rounds {
+		return
+	}
+
+	var probed, unprobed []model.Connection
+	for _, c := range b.waiting {
+		if b.probed[c] {
+			probed = append(probed, c)
+		} else {
+			unprobed = append(unprobed, c)
+		}
+	}
+	b.done(probed, cmp.Or(err, errNoAnswer))
+	b.done(unprobed, cmp.Or(b.problem, errNoAnswer))
+}
+
+// confirm reports the connections whose clients have got a reset since the last call.
+func (b *batch) confirm(ns netns.NS) error {
+	if len(b.waiting) == 0 {
+		return nil
+	}
+	conn, err := nfnl.Open(ns)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+
+	var ended, waiting []model.Connection
+	for _, c := range b.waiting {
+		d := fromClient(c)
+		_, answered, failure := conn.Element(d.family(), Table, setAnswered, d.key())
+		err = cmp.Or(err, failure)
+
+		blocked := errors.Is(b.problem, errFirewall) && !b.probed[c]
+		if answered && !blocked {
+			ended = append(ended, c)
+		} else {
+			waiting = append(waiting, c)
+		}
+	}
+	b.waiting = waiting
+	b.done(ended, nil)
 	return err
 }
 
@@ -142,16 +230,23 @@ func (r *Resetter) Run(ctx context.Context) error {
 	}
 }
 
-// nextRound reports whether another round is needed.
+// nextRound reports whether another round is needed. It sends the probes without the mutex, for which End waits.
 func (r *Resetter) nextRound() bool {
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, b := range r.batches {
-		b.round++
-		if b.round < probes {
-			r.report(b.probe(r.cfg.Netns))
-		}
+	batches := slices.Clone(r.batches)
+	r.mu.Unlock()
+
+	var problem error
+	for _, b := range batches {
+		r.runRound(b)
+		problem = cmp.Or(problem, b.problem)
 	}
+	if len(batches) > 0 {
+		r.report(problem)
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	r.batches = slices.DeleteFunc(r.batches, func(b *batch) bool { return b.round == rounds })
 	return len(r.batches) > 0 || Remove(r.cfg.Netns, r.cfg.Dataplane) != nil
 }

@@ -3,7 +3,6 @@
 package reset
 
 import (
-	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -16,15 +15,23 @@ import (
 // Table is the name of the tables, one for each IP family.
 const Table = "minato-reset"
 
-// setEnded has both directions of each connection: source . destination . source port . destination port.
-const setEnded = "ended"
+const (
+	setEnded    = "ended"    // has both directions of each connection
+	setAnswered = "answered" // gets those of them in which a packet was rejected
+	maxAnswered = 1 << 22    // more than both directions of all flows that a node tracks by default
+)
+
+// policyPassed is the bit of the packet mark by which kube-router's NetworkPolicies allow a packet. Probes and resets
+// belong to a connection that the policies have allowed, but conntrack no longer says so.
+const policyPassed = 0x10000
 
 // rejections returns a transaction after which the ends of the connections get a reset for every packet.
 func rejections(all []model.Connection) *nfnl.Batch {
 	elements := map[nfnl.Family][]nfnl.Element{}
 	for _, c := range all {
-		f := nfnl.FamilyOf(c.Client.Addr())
-		elements[f] = append(elements[f], direction(c.Client, c.Frontend), direction(c.Backend, c.SeenAs))
+		for _, d := range []direction{fromClient(c), fromBackend(c)} {
+			elements[d.family()] = append(elements[d.family()], nfnl.Element{Key: d.key()})
+		}
 	}
 	b := nfnl.NewBatch()
 	for f, some := range elements {
@@ -34,41 +41,52 @@ func rejections(all []model.Connection) *nfnl.Batch {
 	return b
 }
 
-func direction(from, to netip.AddrPort) nfnl.Element {
-	return nfnl.Element{Key: slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice(),
-		bigEndian(from.Port(), 0, to.Port(), 0))}
-}
-
 // Install writes the table of a family into a batch. If the table exists, it keeps its elements.
 func Install(b *nfnl.Batch, f nfnl.Family) {
 	h, r := f.Header(), nfnl.R(0)
 	b.AddTable(nfnl.Table{Family: f, Name: Table, Comment: "resets for connections whose backend is gone"})
-	b.AddSet(nfnl.Set{Family: f, Table: Table, Name: setEnded, Flags: nfnl.Timeout, KeyLen: 2*h.AddrLen + 8,
-		KeyType:          nfnl.Concat(h.AddrType, h.AddrType, nfnl.TypePort, nfnl.TypePort),
-		DefaultTimeoutMS: uint64((rounds * interval).Milliseconds())})
+
+	lifetime := uint64((rounds * interval).Milliseconds())
+	ended := directionSet(f, Table, setEnded)
+	ended.Flags, ended.DefaultTimeoutMS = nfnl.Timeout, lifetime
+	b.AddSet(ended)
+	answered := directionSet(f, Table, setAnswered)
+	answered.Flags, answered.DefaultTimeoutMS, answered.Size = nfnl.Timeout|nfnl.Dynamic, lifetime, maxAnswered
+	b.AddSet(answered)
+
 	addChain := func(name string, hook nfnl.Hook, priority int32, rules ...[]nfnl.Expr) {
 		b.AddChain(nfnl.Chain{Family: f, Table: Table, Name: name, Type: "filter", Hook: hook, Priority: priority})
 		b.FlushChain(f, Table, name)
 		for _, rule := range rules {
-			b.AddRule(nfnl.Rule{Family: f, Table: Table, Chain: name, Exprs: append(nfnl.IsProtocol(unix.IPPROTO_TCP), rule...)})
+			exprs := append(nfnl.IsProtocol(unix.IPPROTO_TCP), rule...)
+			b.AddRule(nfnl.Rule{Family: f, Table: Table, Chain: name, Exprs: exprs})
 		}
 	}
-	addChain("probes", nfnl.Output, nfnl.PriorityRaw, []nfnl.Expr{
+	isEnded := []nfnl.Expr{nfnl.Lookup(setEnded, r)}
+
+	// With nf_conntrack_tcp_loose=0, conntrack would take the node's own resets for invalid, and firewalls drop those.
+	isProbe := []nfnl.Expr{
 		nfnl.Payload(nfnl.TransportHeader, 4, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeNumbers[:4])),
-		nfnl.Payload(nfnl.TransportHeader, 8, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeNumbers[4:])),
-		nfnl.Counter(), nfnl.NoTrack()})
+		nfnl.Payload(nfnl.TransportHeader, 8, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeNumbers[4:]))}
+	isOwnReset := slices.Concat(nfnl.HasTCPFlags(nfnl.RST, nfnl.NotEqual), loadDirection(h, true), isEnded)
+	letPass := []nfnl.Expr{
+		nfnl.Meta(nfnl.MetaMark, r),
+		nfnl.Bitwise(r, r, nfnl.Number(^uint32(policyPassed)), nfnl.Number(policyPassed)),
+		nfnl.SetMeta(nfnl.MetaMark, r),
+		nfnl.Counter(), nfnl.NoTrack()}
+	addChain("probes", nfnl.Output, nfnl.PriorityRaw,
+		slices.Concat(isProbe, letPass), slices.Concat(isOwnReset, letPass))
 
 	// A new connection from the same port passes: its SYN has neither flag, and conntrack knows its other packets.
 	// The kernel answers no reset, so the rule only drops those.
-	reject := slices.Concat(nfnl.HasBits(nfnl.Ct(nfnl.CtState, r), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
-		nfnl.HasTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual), []nfnl.Expr{
-			h.LoadSource(r), h.LoadDestination(nfnl.R(h.Words)),
-			nfnl.Payload(nfnl.TransportHeader, 0, 2, nfnl.R(2*h.Words)),
-			nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(2*h.Words+1)),
-			nfnl.Lookup(setEnded, r), nfnl.Counter(), nfnl.RejectReset()})
+	isAnswer := slices.Concat(
+		nfnl.HasBits(nfnl.Ct(nfnl.CtState, r), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
+		nfnl.HasTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual), loadDirection(h, false), isEnded)
+	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountIn(setAnswered, r)}) // a full set would end the rule
+	reject := slices.Concat(isAnswer, []nfnl.Expr{nfnl.Counter(), nfnl.RejectReset()})
 	const afterConntrack = nfnl.PriorityMangle - 20 // and before a load balancer passes unknown packets to another node
-	addChain("prerouting", nfnl.Prerouting, afterConntrack, reject)
-	addChain("output", nfnl.Output, afterConntrack, reject)
+	addChain("prerouting", nfnl.Prerouting, afterConntrack, record, reject)
+	addChain("output", nfnl.Output, afterConntrack, record, reject)
 }
 
 // Remove deletes the tables, if there are any.

@@ -157,7 +157,7 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 		flow.BackendPod, flow.BackendNode = b.Target, b.NodeName
 	}
 	flow.Reason = x.reason(f, n, scope, t)
-	flow.Connection = model.Connection{Service: f.service.Name, Via: f.Frontend,
+	flow.Connection = model.Connection{Service: f.service.Name, Via: f.Frontend, SeenAs: t.SeenAs,
 		BackendKey: model.BackendKey{Backend: t.Backend, Protocol: t.Protocol}}
 	return flow, true
 }

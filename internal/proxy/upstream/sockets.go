@@ -78,8 +78,9 @@ func (all *Sockets) List(services map[model.ServiceName]*model.Service, _ *model
 	return nil
 }
 
-// End resets connections. Their requests and tunnels then fail.
-func (all *Sockets) End(connections []model.Connection) error {
+// End resets connections, and passes those that were still open to done. Their requests and tunnels then fail.
+func (all *Sockets) End(connections []model.Connection, done func([]model.Connection, error)) error {
+	var ended []model.Connection
 	for _, c := range connections {
 		s, open := all.remove(c.Service, c.ID)
 		if tcp, ok := s.Conn.(*net.TCPConn); ok {
@@ -87,7 +88,9 @@ func (all *Sockets) End(connections []model.Connection) error {
 		}
 		if open {
 			s.Close()
+			ended = append(ended, c)
 		}
 	}
+	done(ended, nil)
 	return nil
 }

@@ -325,6 +325,7 @@ func Cleanup(ctx context.Context) error {
 		return err
 	}
 	defer dataplane.Close()
-	return errors.Join(reset.Remove(netns.NS{}, dataplane), dataplane.Remove(ctx), relay.Remove(netns.NS{}),
-		direct.Remove(netns.NS{}, dataplane.Commit), firewall.Remove(ctx, netns.NS{}))
+	return errors.Join(reset.Remove(netns.NS{}, dataplane), reset.RemoveInherited(netns.NS{}, dataplane),
+		dataplane.Remove(ctx), relay.Remove(netns.NS{}), direct.Remove(netns.NS{}, dataplane.Commit),
+		firewall.Remove(ctx, netns.NS{}))
 }

@@ -1,0 +1,205 @@
+package drainer
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"minato/internal/model"
+	"minato/internal/sys/wake"
+)
+
+const (
+	// gather joins the changes of one event, such as an endpoint that moves to another EndpointSlice.
+	gather = 100 * time.Millisecond
+	retry  = time.Second
+)
+
+// sweep is one search for the connections of all Services that are due, and whose namespaces need not wait.
+type sweep struct {
+	cutoff     time.Time // connections end if they were due then
+	services   map[model.ServiceName]*model.Service
+	namespaces map[string]bool // those that have caused the sweep
+	node       *model.Node
+
+	found     [][]model.Connection // for each Table
+	inherited []model.Connection
+	err       error
+}
+
+// Run ends connections until ctx ends, and then returns nil. It lists for one sweep at a time. Connections are ended
+// in the background, so that a namespace with many of them does not delay the next list.
+func (d *Drainer) Run(ctx context.Context) error {
+	var finishing sync.WaitGroup
+	defer finishing.Wait()
+
+	accounts := &budget{namespaces: map[string]time.Time{}}
+	for d.awaitTimer(ctx) && wake.Sleep(ctx, gather) == nil {
+		if d.cfg.Paused() {
+			_ = wake.Sleep(ctx, retry) // the loop sees whether ctx has ended
+			continue
+		}
+		s := d.beginSweep(accounts)
+		if s == nil {
+			continue
+		}
+
+		cost := d.cpuTime(func() { d.list(s) })
+		accounts.charge(s.namespaces, cost, time.Now())
+		finishing.Go(func() { d.finish(ctx, s) })
+	}
+	return nil
+}
+
+// awaitTimer returns false if ctx ends first.
+func (d *Drainer) awaitTimer(ctx context.Context) bool {
+	for {
+		d.mu.Lock()
+		next := d.drains.Next()
+		d.mu.Unlock()
+		var expired <-chan time.Time
+		if !next.IsZero() {
+			expired = time.After(time.Until(next))
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-expired:
+			return true
+		case <-d.changed:
+		}
+	}
+}
+
+// beginSweep chooses the Services of the next sweep. It returns nil if there are none.
+func (d *Drainer) beginSweep(accounts *budget) *sweep {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	now := time.Now()
+	s := &sweep{cutoff: now.Add(-gather), namespaces: map[string]bool{}, node: d.drains.Snapshot().Node}
+	postponed := false
+	s.services = d.drains.Due(s.cutoff, d.held, func(namespace string) bool {
+		if d.sweeping[namespace] || !accounts.allows(namespace, now) {
+			postponed = true
+			return false
+		}
+		s.namespaces[namespace] = true
+		return true
+	})
+
+	if len(s.services) > 0 {
+		maps.Copy(d.sweeping, s.namespaces)
+		return s
+	}
+	if !postponed {
+		d.drains.Swept(nil, s.cutoff) // the timer was stopped; this finds the next one
+	}
+	return nil
+}
+
+// list lists each Table once.
+func (d *Drainer) list(s *sweep) {
+	for _, t := range d.cfg.Tables {
+		var found []model.Connection
+		err := t.List(s.services, s.node, func(c model.Connection) {
+			if d.Ending(c).Due(s.cutoff) {
+				found = append(found, c)
+			} else if d.predatesService(c) {
+				s.inherited = append(s.inherited, c)
+			}
+		})
+		s.found = append(s.found, found)
+		s.err = errors.Join(s.err, err)
+	}
+}
+
+func (d *Drainer) predatesService(c model.Connection) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.cfg.Inherited != nil && d.drains.PredatesService(c)
+}
+
+// finish acts on the lists of a sweep. Afterwards, its namespaces may cause the next one.
+func (d *Drainer) finish(ctx context.Context, s *sweep) {
+	if !d.awaitRound(ctx) {
+		return
+	}
+	d.mu.Lock()
+	held := d.held
+	d.mu.Unlock()
+	maps.DeleteFunc(s.services, func(name model.ServiceName, _ *model.Service) bool { return held(name) })
+
+	err := s.err
+	for i, t := range d.cfg.Tables {
+		err = errors.Join(err, d.end(t, s.found[i], s))
+	}
+	d.recordInherited(s)
+	if err != nil {
+		d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
+		_ = wake.Sleep(ctx, retry)
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil {
+		d.drains.Swept(s.services, s.cutoff)
+	}
+	for namespace := range s.namespaces {
+		delete(d.sweeping, namespace)
+	}
+}
+
+// awaitRound waits for Publish if a round is under way. That round may have programmed a new backend, which would look
+// like one that is long gone. It returns false if ctx ends first.
+func (d *Drainer) awaitRound(ctx context.Context) bool {
+	d.mu.Lock()
+	round := d.round
+	d.mu.Unlock()
+	if round != nil {
+		select {
+		case <-round:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// end ends the connections that are still due.
+func (d *Drainer) end(t Table, found []model.Connection, s *sweep) error {
+	var due []model.Connection
+	endings := map[model.Connection]model.Ending{}
+	for _, c := range found {
+		if e := d.Ending(c); e.Due(s.cutoff) && s.services[c.Service] != nil {
+			due = append(due, c)
+			endings[c] = e
+		}
+	}
+	if len(due) == 0 {
+		return nil
+	}
+
+	return t.End(due, func(some []model.Connection, failure error) {
+		if failure != nil {
+			d.logFailure(some, failure)
+			return
+		}
+		d.record(some, endings)
+	})
+}
+
+// recordInherited saves the connections that predate their Service, for the next process.
+func (d *Drainer) recordInherited(s *sweep) {
+	inherited := slices.DeleteFunc(s.inherited, func(c model.Connection) bool {
+		return s.services[c.Service] == nil || !d.predatesService(c)
+	})
+	if len(inherited) == 0 {
+		return
+	}
+	if err := d.cfg.Inherited.Add(inherited); err != nil {
+		d.cfg.Log.Warn("cannot record the connections of a deleted Service; a restart will reset them", "error", err)
+	}
+}

@@ -1,0 +1,18 @@
+// Package cputime measures how much CPU time a function uses. Unlike wall time, this does not grow on a busy machine.
+package cputime
+
+import (
+	"runtime"
+	"time"
+)
+
+// Of calls f, and returns the CPU time of its thread, in user space and in the kernel. Goroutines that f starts do not
+// count. On other systems than Linux, Of returns the wall time.
+func Of(f func()) time.Duration {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+
+	before := threadClock()
+	f()
+	return threadClock() - before
+}
