@@ -25,14 +25,31 @@ func debt(paidAt, now time.Time, period time.Duration) time.Duration {
 	return max(0, paidAt.Sub(now)) / period
 }
 
-// allows reports whether a namespace may cause a list now. Half of the total burst is reserved for namespaces that have
-// used little, so that a failover does not wait even if labels flap in many other namespaces.
+// lane separates the namespaces that have used little from the others. Each lane runs one list at a time, so a failover
+// never waits for the list of a flapping label, which can take seconds while the CPUs are busy.
+type lane int
+
+const (
+	light lane = iota
+	heavy
+	lanes // their number
+)
+
+func (b *budget) laneOf(namespace string, now time.Time) lane {
+	if debt(b.namespaces[namespace], now, namespacePeriod) < namespaceBurst/2 {
+		return light
+	}
+	return heavy
+}
+
+// allows reports whether a namespace may cause a list now. Half of the total burst is reserved for the light lane, so
+// that a failover does not wait even if labels flap in many other namespaces.
 func (b *budget) allows(namespace string, now time.Time) bool {
-	own := debt(b.namespaces[namespace], now, namespacePeriod)
 	total := debt(b.total, now, totalPeriod)
-	if own < namespaceBurst/2 {
+	if b.laneOf(namespace, now) == light {
 		return total <= totalBurst
 	}
+	own := debt(b.namespaces[namespace], now, namespacePeriod)
 	return own <= namespaceBurst && total <= totalBurst/2
 }
 

@@ -55,7 +55,9 @@ type Drainer struct {
 	mu       sync.Mutex
 	drains   *model.Drains
 	held     func(model.ServiceName) bool
-	round    chan struct{}   // closed when the Loop's round has reached Publish; nil between rounds
+	round    chan struct{} // closed when the Loop's round has reached Publish; nil between rounds
+	budget   budget
+	listing  [lanes]bool
 	sweeping map[string]bool // the namespaces whose sweep has not finished
 	history  []Ended         // the oldest first
 }
@@ -63,7 +65,8 @@ type Drainer struct {
 // New returns a Drainer, which ends nothing before Run.
 func New(cfg Config) *Drainer {
 	return &Drainer{cfg: cfg, changed: wake.New(), ended: newCounter(), cpuTime: cputime.Of,
-		drains: model.NewDrains(cfg.KeepDead), sweeping: map[string]bool{}}
+		drains: model.NewDrains(cfg.KeepDead), sweeping: map[string]bool{},
+		budget: budget{namespaces: map[string]time.Time{}}}
 }
 
 // Name names the component in the status.

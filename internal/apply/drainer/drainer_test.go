@@ -32,6 +32,7 @@ type world struct {
 	paused, fails atomic.Bool
 	starved       atomic.Bool // lists use hardly any CPU time, although they take as long
 	idle          atomic.Bool // lists take no time
+	overloaded    atomic.Bool // lists that are not for the namespace shop wait long for a CPU
 	unreachable   atomic.Bool // clients do not notice an end
 
 	table sync.Mutex
@@ -55,11 +56,14 @@ func (w *world) measure(list func()) time.Duration {
 	if w.starved.Load() {
 		return time.Millisecond
 	}
-	return time.Since(start)
+	return min(listTime, time.Since(start))
 }
 
 func (w *world) List(services map[model.ServiceName]*model.Service, _ *model.Node, yield func(model.Connection)) error {
 	w.lists.Add(1)
+	if w.overloaded.Load() && services[model.ServiceName{Namespace: "shop", Name: "db"}] == nil {
+		time.Sleep(5 * time.Second)
+	}
 	if !w.idle.Load() {
 		time.Sleep(listTime)
 	}
@@ -220,6 +224,21 @@ func TestAFailoverDoesNotWaitForOtherNamespaces(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAFailoverDoesNotWaitForTheListOfAFlappingLabel(t *testing.T) {
+	run(t, func(w *world) {
+		w.overloaded.Store(true)
+		w.program("shop", 0)()
+		for i := range uint16(10) {
+			w.flap(tenants(1), i*31, 29)
+			stillOpen := w.failOver("shop", i+1)
+			w.flap(tenants(1), i*31+29, 2)
+			if stillOpen() {
+				t.Errorf("failover %d takes more than 2 s", i)
+			}
+		}
+	})
 }
 
 func TestAllNamespacesTogetherUseATenthOfACPU(t *testing.T) {

@@ -20,6 +20,7 @@ const (
 
 // sweep is one search for the connections of all Services that are due, and whose namespaces need not wait.
 type sweep struct {
+	lane       lane
 	cutoff     time.Time // connections end if they were due then
 	services   map[model.ServiceName]*model.Service
 	namespaces map[string]bool // those that have caused the sweep
@@ -30,28 +31,35 @@ type sweep struct {
 	err       error
 }
 
-// Run ends connections until ctx ends, and then returns nil. It lists for one sweep at a time. Connections are ended
-// in the background, so that a namespace with many of them does not delay the next list.
+// Run ends connections until ctx ends, and then returns nil. Sweeps run in the background, so that a namespace with
+// many connections delays no other.
 func (d *Drainer) Run(ctx context.Context) error {
-	var finishing sync.WaitGroup
-	defer finishing.Wait()
+	var sweeps sync.WaitGroup
+	defer sweeps.Wait()
 
-	accounts := &budget{namespaces: map[string]time.Time{}}
 	for d.awaitTimer(ctx) && wake.Sleep(ctx, gather) == nil {
 		if d.cfg.Paused() {
 			_ = wake.Sleep(ctx, retry) // the loop sees whether ctx has ended
 			continue
 		}
-		s := d.beginSweep(accounts)
-		if s == nil {
-			continue
+		for l := range lanes {
+			if s := d.beginSweep(l); s != nil {
+				sweeps.Go(func() { d.runSweep(ctx, s) })
+			}
 		}
-
-		cost := d.cpuTime(func() { d.list(s) })
-		accounts.charge(s.namespaces, cost, time.Now())
-		finishing.Go(func() { d.finish(ctx, s) })
 	}
 	return nil
+}
+
+func (d *Drainer) runSweep(ctx context.Context, s *sweep) {
+	cost := d.cpuTime(func() { d.list(s) })
+
+	d.mu.Lock()
+	d.budget.charge(s.namespaces, cost, time.Now())
+	d.listing[s.lane] = false
+	d.mu.Unlock()
+
+	d.finish(ctx, s)
 }
 
 // awaitTimer returns false if ctx ends first.
@@ -74,16 +82,19 @@ func (d *Drainer) awaitTimer(ctx context.Context) bool {
 	}
 }
 
-// beginSweep chooses the Services of the next sweep. It returns nil if there are none.
-func (d *Drainer) beginSweep(accounts *budget) *sweep {
+// beginSweep chooses the Services of a lane's next sweep. It returns nil if there are none, or the lane is busy.
+func (d *Drainer) beginSweep(l lane) *sweep {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.listing[l] {
+		return nil
+	}
 
 	now := time.Now()
-	s := &sweep{cutoff: now.Add(-gather), namespaces: map[string]bool{}, node: d.drains.Snapshot().Node}
+	s := &sweep{lane: l, cutoff: now.Add(-gather), namespaces: map[string]bool{}, node: d.drains.Snapshot().Node}
 	postponed := false
 	s.services = d.drains.Due(s.cutoff, d.held, func(namespace string) bool {
-		if d.sweeping[namespace] || !accounts.allows(namespace, now) {
+		if d.sweeping[namespace] || d.budget.laneOf(namespace, now) != l || !d.budget.allows(namespace, now) {
 			postponed = true
 			return false
 		}
@@ -92,6 +103,7 @@ func (d *Drainer) beginSweep(accounts *budget) *sweep {
 	})
 
 	if len(s.services) > 0 {
+		d.listing[l] = true
 		maps.Copy(d.sweeping, s.namespaces)
 		return s
 	}
