@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"minato/internal/text/redact"
 )
 
 // RoutePolicy is what the HTTP proxy does with the requests of a route, beside the choice of a backend. The zero
@@ -301,7 +299,7 @@ func (p *RoutePolicy) Attributes() []string {
 	add(p.Unlogged, "unlogged")
 	all = append(all, p.Proxying.attributes()...)
 	add(len(p.Rewrite) > 0, "rewrite=%s%s", p.Rewrite, p.RewriteQuery)
-	add(len(p.Host) > 0, "host=%s", redact.URL(p.Host.String()))
+	add(len(p.Host) > 0, "host=%s", p.Host)
 	if p.Affinity != nil {
 		add(true, "affinity=%s", p.Affinity.Cookie)
 	}

@@ -90,7 +90,11 @@ func Attributes(host *table.Host, r *table.Rule) []string {
 		}
 	}
 	all = append(append(all, host.Security.Attributes()...), r.Controller.Keys()...)
-	all = append(append(all, r.Policy.Attributes()...), snippetAttributes(r)...)
+	policy := *r.Policy
+	if len(policy.Host) > 0 { // a login before the host has no scheme, so redact.Texts would miss it
+		policy.Host = model.Text{{Literal: redact.URL(policy.Host.String())}}
+	}
+	all = append(append(all, policy.Attributes()...), snippetAttributes(r)...)
 	for _, b := range otherShares(r) {
 		all = append(all, fmt.Sprintf("%d of %d to %s (%s)", b.Weight, r.TotalWeight(), b, b.Source))
 	}
