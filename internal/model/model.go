@@ -270,6 +270,18 @@ type Service struct {
 	Silent []string
 	// Shares has the ports that forward to the endpoints of other Services, by name; usually nil.
 	Shares map[string][]ServiceShare
+	// Shadowed has the frontends at node addresses that come before the Service's NodePorts there; usually nil.
+	Shadowed []Frontend
+}
+
+// IsShadowed reports whether the Service's NodePort does not answer at one address of a node.
+func (s *Service) IsShadowed(at netip.AddrPort, p Protocol) bool {
+	return slices.ContainsFunc(s.Shadowed, func(f Frontend) bool { return f.Addr == at && f.Protocol == p })
+}
+
+// CompareAge orders Services as conflicts between them are settled: the oldest first, then by name.
+func (s *Service) CompareAge(o *Service) int {
+	return cmp.Or(s.Created.Compare(o.Created), s.Name.Compare(o.Name))
 }
 
 // Backends calls yield for every backend of the port named portName and protocol p, in slice order.

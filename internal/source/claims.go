@@ -18,24 +18,32 @@ type claim struct {
 // whose ClusterIP it is, then to one whose load balancer address it is, because anybody can write externalIPs.
 // Otherwise it goes to the oldest, by creation time and then by name. The order in which they become known does not
 // matter. When the holder goes, the next Service gets the address. No Service gets an address of the cluster itself.
+// A NodePort is one claim for all nodes; overlap.go settles it against claims on the address of a single node.
 type claims struct {
 	holder map[claim]*record
 	rivals map[claim][]*record // other Services that claim the address, in order; absent where there are none
 	system map[claim]string    // the part of the cluster that uses the address
+	// overlaps has the claims on a node's address for which another claim, a NodePort, has the same port.
+	overlaps map[claim]struct{}
 
 	touched   map[*record]struct{} // their held frontends may have changed since settled
 	contested bool                 // rivals changed since settled
 }
 
 func newClaims() claims {
-	return claims{holder: map[claim]*record{}, rivals: map[claim][]*record{}, touched: map[*record]struct{}{}}
+	return claims{
+		holder:   map[claim]*record{},
+		rivals:   map[claim][]*record{},
+		overlaps: map[claim]struct{}{},
+		touched:  map[*record]struct{}{},
+	}
 }
 
 // order compares two Services that want an address.
 func (k claim) order(a, b *record) int {
 	return cmp.Or(-model.CompareBool(k.isClusterIP(a), k.isClusterIP(b)),
 		-cmp.Compare(k.allocation(a), k.allocation(b)),
-		a.object.Created.Compare(b.object.Created), a.name.Compare(b.name))
+		a.object.CompareAge(&b.object.Service))
 }
 
 // allocation ranks a Service by whether the address is in its load balancer status. A status that minato leaves to a
@@ -126,7 +134,7 @@ func (c *claims) owner(k claim) string {
 func (c *claims) held(r *record) []model.Frontend {
 	lost := func(f model.Frontend) bool {
 		k := claim{f.Addr, f.Protocol}
-		return c.holder[k] != r || c.owner(k) != ""
+		return c.holder[k] != r || c.owner(k) != "" || c.losesToNodePort(k)
 	}
 	if !slices.ContainsFunc(r.object.Frontends, lost) {
 		return r.object.Frontends
@@ -135,9 +143,9 @@ func (c *claims) held(r *record) []model.Frontend {
 }
 
 func (c *claims) conflicts() []model.Conflict {
-	var all []model.Conflict
+	all := c.overlapConflicts()
 	for k, waiting := range c.rivals {
-		if c.owner(k) != "" {
+		if c.owner(k) != "" || c.losesToNodePort(k) {
 			continue
 		}
 		for _, r := range waiting {

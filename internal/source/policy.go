@@ -13,6 +13,8 @@ type Policy struct {
 	NodePorts         []netip.Prefix // only node addresses in these ranges answer NodePorts; empty: all do
 	RefuseExternalIPs bool           // spec.externalIPs has no effect (CVE-2020-8554)
 	Machines          []netip.Addr   // further addresses where the cluster uses system ports, beside those of its Nodes
+	// Proxy has the settings of an agent, which take the place of NodePorts. Both must be set before Nodes are read.
+	Proxy *model.ProxySettings
 
 	model.IngressPolicy
 	// IngressClass is the only one of minato's classes that is served, beside those that are taken over; empty: all are.

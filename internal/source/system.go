@@ -17,13 +17,22 @@ type machines struct {
 	unknown  bool                 // see Batch.OneNode
 	pools    *model.LoadBalancing // nil while they are not known
 
-	balancers map[netip.Addr][]*record // the Services with a load balancer address
-	guarded   map[claim]int            // the number of frontends at an address with a system port
+	external map[netip.Addr][]*record // the Services with a load balancer address or an externalIP
+	guarded  map[claim]int            // the number of frontends at an address with a system port
+
+	nodePorts map[netip.Addr]int      // how many nodes answer NodePorts at the address
+	claimed   map[netip.Addr]struct{} // the addresses that are in both nodePorts and external
 }
 
 func newMachines() machines {
-	return machines{nodes: map[netip.Addr]int{}, families: map[bool]int{}, balancers: map[netip.Addr][]*record{},
-		guarded: map[claim]int{}}
+	return machines{
+		nodes:     map[netip.Addr]int{},
+		families:  map[bool]int{},
+		external:  map[netip.Addr][]*record{},
+		guarded:   map[claim]int{},
+		nodePorts: map[netip.Addr]int{},
+		claimed:   map[netip.Addr]struct{}{},
+	}
 }
 
 // count adds step to the number of a key, and keeps no zeros.
@@ -43,10 +52,33 @@ func (w *world) countNode(n *model.Node, step int) {
 		count(w.machines.families, a.Is6(), step)
 		w.touchBalancers(a)
 	}
+
+	proxied := model.Node{Addrs: n.Addrs, NodePorts: w.Policy.NodePorts, Proxy: w.Policy.Proxy}
+	for _, a := range n.Addrs {
+		if !proxied.AnswersNodePorts(a) {
+			continue
+		}
+		count(w.machines.nodePorts, a, step)
+		w.machines.updateClaimed(a)
+		for _, r := range w.machines.external[a] {
+			for _, f := range r.object.Frontends {
+				if f.Addr.Addr() == a {
+					w.updateOverlaps(f)
+				}
+			}
+		}
+	}
+}
+
+func (m *machines) updateClaimed(a netip.Addr) {
+	delete(m.claimed, a)
+	if m.nodePorts[a] > 0 && len(m.external[a]) > 0 {
+		m.claimed[a] = struct{}{}
+	}
 }
 
 func (w *world) touchBalancers(at netip.Addr) {
-	for _, r := range w.machines.balancers[at] {
+	for _, r := range w.machines.external[at] {
 		w.claims.touched[r] = struct{}{}
 	}
 }
@@ -59,16 +91,19 @@ func (w *world) countFrontends(r *record, step int) {
 			count(m.guarded, k, step)
 			w.reserved = false
 		}
-		if f.Kind != model.LoadBalancer {
+		w.updateOverlaps(f)
+		if f.Kind != model.LoadBalancer && f.Kind != model.ExternalIP {
 			continue
 		}
+
 		at := f.Addr.Addr()
-		m.balancers[at] = slices.DeleteFunc(m.balancers[at], func(o *record) bool { return o == r })
+		m.external[at] = slices.DeleteFunc(m.external[at], func(o *record) bool { return o == r })
 		if step > 0 {
-			m.balancers[at] = append(m.balancers[at], r)
-		} else if len(m.balancers[at]) == 0 {
-			delete(m.balancers, at)
+			m.external[at] = append(m.external[at], r)
+		} else if len(m.external[at]) == 0 {
+			delete(m.external, at)
 		}
+		m.updateClaimed(at)
 	}
 }
 
@@ -122,7 +157,7 @@ func (w *world) systemClaims() map[claim]string {
 func (w *world) reserveSystem() {
 	if m := &w.machines; w.machinesChanged() {
 		m.unknown, m.policy, m.api = w.OneNode, w.Policy.Machines, w.APIAddrs
-		for at := range m.balancers {
+		for at := range m.external {
 			w.touchBalancers(at)
 		}
 	}
@@ -177,7 +212,7 @@ func (w *world) followPools(e *model.Edit, next *model.LoadBalancing) {
 	if m.pools = next; last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
 		return
 	}
-	for at := range m.balancers {
+	for at := range m.external {
 		if (last.Pool(at) == nil) != (next.Pool(at) == nil) {
 			w.touchBalancers(at)
 		}

@@ -194,9 +194,10 @@ func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
 // replaces the object, so that it is in memory once.
 func (w *world) joinService(r *record) *model.Service {
 	joined := r.withSlices(w.machines.mark(&r.object.Service, w.claims.held(r)))
+	joined.Shadowed = w.shadowed(joined.Frontends)
 	w.addShares(r, &joined.Service)
 	asWritten := r.object == w.Services.known[r.name] && slices.Equal(joined.Frontends, r.object.Frontends) &&
-		len(joined.Findings) == len(r.object.Findings) && joined.Shares == nil
+		len(joined.Findings) == len(r.object.Findings) && joined.Shares == nil && joined.Shadowed == nil
 	if asWritten {
 		r.object, w.Services.known[r.name] = joined, joined
 	}

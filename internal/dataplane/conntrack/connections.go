@@ -28,7 +28,7 @@ func Connections(ns netns.NS, services map[model.ServiceName]*model.Service, nod
 	for _, s := range services {
 		for _, f := range s.Frontends {
 			t.ports[f.Addr.Port()] = true
-			for _, d := range destinations(f, node) {
+			for _, d := range destinations(s, f, node) {
 				to[d] = port{s.Name, f}
 			}
 		}

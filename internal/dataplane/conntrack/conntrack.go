@@ -107,6 +107,8 @@ func leavesFlows(c model.ServiceChange) bool {
 	for _, f := range c.New.Frontends {
 		switch {
 		case !endless(f.Protocol):
+		case !slices.Equal(old.Shadowed, c.New.Shadowed):
+			return true
 		case !slices.Contains(old.Frontends, f), excludes(old.Clients(f, nil), c.New.Clients(f, nil)):
 			return true
 		case same:
@@ -225,7 +227,7 @@ func (c *Cleaner) Clean(r Reached) {
 		for _, f := range s.Frontends {
 			if endless(f.Protocol) {
 				a := admission{endpoints: serving(s, f), clients: s.Clients(f, r.Snapshot.Node)}
-				for _, d := range destinations(f, r.Snapshot.Node) {
+				for _, d := range destinations(s, f, r.Snapshot.Node) {
 					admitted[d] = a
 				}
 			}
@@ -249,8 +251,8 @@ func (c *Cleaner) Clean(r Reached) {
 
 // destinations returns the addresses to which clients of a frontend send. The unspecified address stands for all
 // addresses of the machine.
-func destinations(f model.Frontend, node *model.Node) (all []destination) {
-	for _, a := range nftables.Addrs(f, node) {
+func destinations(s *model.Service, f model.Frontend, node *model.Node) (all []destination) {
+	for _, a := range nftables.Addrs(s, f, node) {
 		all = append(all, destination{f.Protocol, netip.AddrPortFrom(a, f.Addr.Port())})
 	}
 	return all

@@ -39,7 +39,7 @@ func (c *Cleaner) noteUnanswered(change model.ServiceChange, node *model.Node) {
 			lost = unanswered{}
 			c.lost[change.Name] = lost
 		}
-		for _, d := range destinations(f, node) {
+		for _, d := range destinations(change.New, f, node) {
 			lost.change(d, gone, there)
 		}
 	}

@@ -30,18 +30,25 @@ func (r *route) dial(ctx context.Context) (net.Conn, error) {
 }
 
 // target returns the same port of the node's own address. There, nftables decides whether the connection is forwarded.
-// If only the loopback serves NodePorts, the target is a backend.
+// If only the loopback serves the NodePort, the target is a backend.
 func (r *route) target() (to netip.AddrPort, ok bool) {
-	own := *r.s.own.Load()
-	if i := slices.IndexFunc(own, func(a netip.Addr) bool { return a.Is6() == r.at.Addr().Is6() }); i >= 0 {
-		return netip.AddrPortFrom(own[i], r.at.Port()), true
-	}
 	snapshot := r.s.seen.Load()
-	if svc := snapshot.Service(r.service); svc != nil {
-		for _, f := range svc.Frontends {
-			if at, ok := loopbackOf(f); ok && at == r.at {
-				return r.choose(model.Select(svc, f, snapshot.Node, model.Inside).Backends, svc.SessionAffinity > 0)
-			}
+	svc := snapshot.Service(r.service)
+
+	for _, own := range *r.s.own.Load() {
+		at := netip.AddrPortFrom(own, r.at.Port())
+		shadowed := svc != nil && svc.IsShadowed(at, r.at.protocol)
+		if own.Is6() == r.at.Addr().Is6() && !shadowed {
+			return at, true
+		}
+	}
+
+	if svc == nil {
+		return to, false
+	}
+	for _, f := range svc.Frontends {
+		if at, ok := loopbackOf(f); ok && at == r.at {
+			return r.choose(model.Select(svc, f, snapshot.Node, model.Inside).Backends, svc.SessionAffinity > 0)
 		}
 	}
 	return to, false

@@ -76,11 +76,13 @@ func (p NodePlan) Serves(n *model.Node) bool {
 
 // Addrs returns the addresses in the keys of a frontend. minato-agent serves a NodePort at all addresses of the
 // machine, which come and go, so its key has the unspecified address. In `minato up`, the Node lists the addresses.
-func Addrs(f model.Frontend, n *model.Node) []netip.Addr {
-	if f.Kind == model.NodePort && n.Proxy == nil {
-		return n.NodePortAddrs(f.Addr.Addr().Is6())
+func Addrs(s *model.Service, f model.Frontend, n *model.Node) []netip.Addr {
+	if f.Kind != model.NodePort || n.Proxy != nil {
+		return []netip.Addr{f.Addr.Addr()}
 	}
-	return []netip.Addr{f.Addr.Addr()}
+	return slices.DeleteFunc(n.NodePortAddrs(f.Addr.Addr().Is6()), func(a netip.Addr) bool {
+		return s.IsShadowed(netip.AddrPortFrom(a, f.Addr.Port()), f.Protocol)
+	})
 }
 
 // AtAllAddrs returns the key of the NodePort that serves k, if k's address belongs to the machine.

@@ -123,7 +123,7 @@ type builder struct {
 
 // frontend adds f for both scopes, at each of its addresses.
 func (b *builder) frontend(f model.Frontend) {
-	addrs := Addrs(f, b.n)
+	addrs := Addrs(b.s, f, b.n)
 	for _, scope := range []model.Scope{model.Outside, model.Inside} {
 		pool := b.pool(f, scope)
 		if scope == model.Inside && b.servesOtherPods(f) {

@@ -130,6 +130,7 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 			any = netip.IPv6Unspecified()
 		}
 		f, ok = x.frontends[address{netip.AddrPortFrom(any, t.To.Port()), t.Protocol}]
+		ok = ok && !f.service.IsShadowed(t.To, t.Protocol) // the index may lack the other Service
 	}
 	if !ok || t.State == Ended && t.Service != f.service.Name {
 		return Flow{}, false

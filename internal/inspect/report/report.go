@@ -71,7 +71,22 @@ func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []Problem)
 			warnings = append(warnings, p)
 		}
 	}
-	return problems, warnings
+	return problems, append(warnings, conflicts(s)...)
+}
+
+// conflicts names the first Services that have lost an address. That is no fault of the cluster, so these are warnings.
+func conflicts(s *model.Snapshot) (warnings []Problem) {
+	const listed = 5
+
+	all := s.Conflicts()
+	for _, c := range all[:min(len(all), listed)] {
+		warnings = append(warnings, Problem{Part: "Service " + c.Loser.String(), Error: c.String()})
+	}
+	if len(all) > listed {
+		warnings = append(warnings, Problem{Part: "addresses",
+			Error: fmt.Sprintf("%d more are taken; `minato explain --all` lists them", len(all)-listed)})
+	}
+	return warnings
 }
 
 // Difference is a row of `minato diff`.

@@ -158,8 +158,13 @@ func (a *agent) start() (err error) {
 		return err
 	}
 	a.inherit()
-	if s := a.Proxy.Settings; s != nil && s.RefuseExternalIPs != nil {
-		a.builder.Update(func(b *source.Batch) { b.Policy.RefuseExternalIPs = *s.RefuseExternalIPs })
+	if s := a.Proxy.Settings; s != nil {
+		a.builder.Update(func(b *source.Batch) {
+			b.Policy.Proxy = s
+			if s.RefuseExternalIPs != nil {
+				b.Policy.RefuseExternalIPs = *s.RefuseExternalIPs
+			}
+		})
 	}
 	a.Run("source", func(ctx context.Context) error {
 		if err := a.confirmInheritance(ctx); err != nil {

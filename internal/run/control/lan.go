@@ -178,7 +178,9 @@ func (v lanView) entries(svc *model.Service, p model.Port, only string) (nodes [
 		}
 		node := *api
 		node.Ready = api.Ready && !n.cutOff
-		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool { return !api.AnswersNodePorts(a) })
+		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool {
+			return !api.AnswersNodePorts(a) || known.IsShadowed(netip.AddrPortFrom(a, p.NodePort), p.Protocol)
+		})
 		nodes = append(nodes, &node)
 	}
 	return nodes

@@ -91,7 +91,8 @@ func outside(svc *model.Service, p model.Port, frontends []model.Frontend,
 func servingNode(nodes iter.Seq[*model.Node], svc *model.Service, f model.Frontend) *model.Node {
 	var first *model.Node
 	for n := range nodes {
-		if !n.Addr(f.Addr.Addr().Is6()).IsValid() {
+		addr := n.Addr(f.Addr.Addr().Is6())
+		if !addr.IsValid() || svc.IsShadowed(netip.AddrPortFrom(addr, f.Addr.Port()), f.Protocol) {
 			continue
 		}
 		if n.Ready && model.Select(svc, f, n, model.Outside).Verdict == model.Forward {

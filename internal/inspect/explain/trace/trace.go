@@ -213,8 +213,11 @@ func (t *trace) loopback(a netip.Addr, port uint16) netip.Addr {
 // contenders notes Services that ask for this address but do not get it, because another one has it.
 func (t *trace) contenders(s *model.Service) {
 	for _, c := range t.Snapshot.Conflicts() {
-		if c.Addr == t.r.Addr && c.Protocol == t.to.Protocol || s != nil && c.Loser == s.Name {
+		switch {
+		case c.Addr == t.r.Addr && c.Protocol == t.to.Protocol:
 			t.r.Notef("Service %s asks for this address and does not get it: %s", c.Loser, c)
+		case s != nil && c.Loser == s.Name:
+			t.r.Notef("Service %s does not get another of its addresses: %s", c.Loser, c)
 		}
 	}
 }
