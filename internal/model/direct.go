@@ -28,3 +28,8 @@ func (s *Service) DirectObstacle() Finding {
 
 // DirectPort reports whether direct server return can apply to the port of a frontend.
 func (s *Service) DirectPort(f Frontend) bool { return f.Protocol == TCP && !s.HasShares(f.PortName) }
+
+// SpreadsAllPorts reports whether the Service uses direct server return, and needs no pod on the announcing node.
+func (s *Service) SpreadsAllPorts() bool {
+	return s.DirectReturn && !slices.ContainsFunc(s.Ports, func(p Port) bool { return p.Protocol != TCP })
+}

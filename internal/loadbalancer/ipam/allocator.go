@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"minato/internal/model"
 )
@@ -200,6 +199,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 		}
 	}
 	f.problem = a.exhausted(r.svc, f.ipv6)
+	f.problem.Fix += a.sharingHint(r, f)
 	for _, addr := range a.l.APIAddrs {
 		if pool := a.l.Pool(addr); pool != nil && eligible(pool, r.svc) && a.onRequest(addr, pool) &&
 			a.unfit(addr, pool).Text == "" {
@@ -219,7 +219,7 @@ func (a *allocator) giveShared(r *request, f *family) bool {
 	for _, addr := range a.shared[r.svc.LoadBalancer.Sharing] {
 		pool := a.l.Pool(addr)
 		if addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool).Text == "" &&
-			!a.onRequest(addr, pool) && (!best.IsValid() || addr.Less(best)) {
+			a.foreignUser(r.svc, addr) == nil && !a.onRequest(addr, pool) && (!best.IsValid() || addr.Less(best)) {
 			best = addr
 		}
 	}
@@ -287,31 +287,3 @@ func (a *allocator) conflict(r *request, addr netip.Addr, p *model.Pool) model.F
 	return model.Finding{}
 }
 
-// sharing says why two Services cannot share an address, zero if they can. They need the same key and different
-// ports. With policy Local they also need the same pods, because all traffic for an address goes to one node (MetalLB's
-// rule).
-func sharing(s, o *model.Service, addr netip.Addr) model.Finding {
-	key, theirs := s.LoadBalancer.Sharing, o.LoadBalancer.Sharing
-	if key == "" || key != theirs {
-		return problemf("can't change sharing key for %q, address also in use by %s", addr, o.Name).
-			Fixf(chooseAnother + ", or give both Services the same annotation metallb.universe.tf/allow-shared-ip")
-	}
-	for _, p := range s.Ports {
-		if slices.ContainsFunc(o.Ports, func(q model.Port) bool { return p.Port == q.Port && p.Protocol == q.Protocol }) {
-			return problemf("port %s/%d is already in use on %q by %s", strings.ToUpper(p.Protocol.String()), p.Port,
-				addr, o.Name)
-		}
-	}
-	if backends(s) != backends(o) {
-		return problemf("can't share %q with %s", addr, o.Name).
-			Fixf("with externalTrafficPolicy Local, both need that policy and the same selector")
-	}
-	return model.Finding{}
-}
-
-func backends(s *model.Service) string {
-	if s.ExternalTrafficPolicy == model.Local {
-		return "Local " + s.Selector
-	}
-	return ""
-}

@@ -105,7 +105,8 @@ func Same(a, b *model.Service) bool {
 // need not have one: a write of its status may be under way.
 func Edited(old, new *model.Service) bool {
 	return old != nil && new != nil && old.Type == model.TypeLoadBalancer && (!slices.Equal(old.Ports, new.Ports) ||
-		old.LoadBalancer.Sharing != new.LoadBalancer.Sharing || backends(old) != backends(new))
+		old.LoadBalancer.Sharing != new.LoadBalancer.Sharing || backends(old) != backends(new) ||
+		old.DirectReturn != new.DirectReturn)
 }
 
 // irrelevant reports whether a Service neither wants an address nor uses one that a pool could have.
@@ -116,6 +117,5 @@ func irrelevant(s *model.Service) bool {
 
 // older orders Services by who asked first. One that was just edited asks anew.
 func older(a, b *request) int {
-	return cmp.Or(model.CompareBool(a.edited, b.edited), a.svc.Created.Compare(b.svc.Created),
-		a.svc.Name.Compare(b.svc.Name))
+	return cmp.Or(model.CompareBool(a.edited, b.edited), a.svc.CompareAge(b.svc))
 }

@@ -1,0 +1,73 @@
+package ipam
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"minato/internal/model"
+)
+
+// sharing says why two Services cannot share an address, zero if they can. They need the same key and different
+// ports. With policy Local they also need the same selector, because all traffic for an address goes to one node
+// (MetalLB's rule), unless that node passes it on by direct server return.
+func sharing(s, o *model.Service, addr netip.Addr) model.Finding {
+	key, theirs := s.LoadBalancer.Sharing, o.LoadBalancer.Sharing
+	if key == "" || key != theirs {
+		return problemf("can't change sharing key for %q, address also in use by %s", addr, o.Name).
+			Fixf(chooseAnother + ", or give both Services the same annotation metallb.universe.tf/allow-shared-ip")
+	}
+
+	for _, p := range s.Ports {
+		if slices.ContainsFunc(o.Ports, func(q model.Port) bool { return p.Port == q.Port && p.Protocol == q.Protocol }) {
+			return problemf("port %s/%d is already in use on %q by %s", strings.ToUpper(p.Protocol.String()), p.Port,
+				addr, o.Name)
+		}
+	}
+
+	switch {
+	case backends(s) == backends(o):
+	case !s.DirectReturn || !o.DirectReturn:
+		return problemf("can't share %q with %s", addr, o.Name).
+			Fixf("with externalTrafficPolicy Local, both need that policy, and the same selector or the annotation %s",
+				model.DirectAnnotation)
+	case !s.SpreadsAllPorts() && !o.SpreadsAllPorts():
+		return problemf("can't share %q with %s, because both have UDP or SCTP ports, and only one of them can have "+
+			"its pod on the announcing node", addr, o.Name).Fixf(chooseAnother + ", or use the same selector")
+	}
+	return model.Finding{}
+}
+
+func backends(s *model.Service) string {
+	if s.ExternalTrafficPolicy == model.Local {
+		return "Local " + s.Selector
+	}
+	return ""
+}
+
+// foreignUser returns a Service of another namespace that has an address, if the policy is Local. Equal selectors mean
+// different pods there, as when two namespaces install one chart. So such Services share an address only on request.
+func (a *allocator) foreignUser(s *model.Service, addr netip.Addr) *model.Service {
+	if s.ExternalTrafficPolicy != model.Local {
+		return nil
+	}
+	for _, user := range a.users[addr] {
+		if user.svc.Name.Namespace != s.Name.Namespace {
+			return user.svc
+		}
+	}
+	return nil
+}
+
+// sharingHint continues the advice for a Service without an address, if it could share one on request.
+func (a *allocator) sharingHint(r *request, f *family) string {
+	for _, addr := range slices.SortedFunc(slices.Values(a.shared[r.svc.LoadBalancer.Sharing]), netip.Addr.Compare) {
+		pool, user := a.l.Pool(addr), a.foreignUser(r.svc, addr)
+		if user != nil && addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool).Text == "" {
+			return fmt.Sprintf(". With externalTrafficPolicy Local, %s of Service %s is shared with another namespace "+
+				"only on request, by the annotation metallb.io/loadBalancerIPs", addr, user.Name)
+		}
+	}
+	return ""
+}
