@@ -427,6 +427,8 @@ type Peer struct {
 	State    PeerState
 	Links    *LANLinks // nil unless one of them is down, and all agents know that
 	Spreads  bool      // its node has the rules for direct server return, or gets them when a Service asks
+	// ElectionV2 says that the agent knows the rules for shared addresses and for announcers without a pod.
+	ElectionV2 bool
 }
 
 // PeerState says whether an agent may announce addresses.

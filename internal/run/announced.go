@@ -11,11 +11,12 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// startAnnounced starts the writer of ServiceL2Status and ServiceBGPStatus.
+// startAnnounced starts the writers of ServiceL2Status, ServiceBGPStatus and the Events about announcements.
 func (u *up) startAnnounced(api statuswriter.API) {
 	api.Source = heard{u.fleet}
 	cfg := announced.Config{API: api, Namespace: loadBalancerDefaults(u.cfg).Namespace()}
 	u.Run("status of announcements", announced.New(cfg).Run)
+	u.Run("events of announcements", statuswriter.NewUnreachedRecorder(api, 0).Run)
 }
 
 // heard is the source of the snapshots that a working node has. Unlike those of the API, they say which nodes send

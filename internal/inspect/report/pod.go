@@ -68,6 +68,9 @@ type Heartbeat struct {
 	Node  string          `json:"node"`
 	State string          `json:"state"`
 	Links *model.LANLinks `json:"links,omitempty"` // see model.Peer
+	// These decide which node announces an address; see model.Peer.
+	Spreads    bool `json:"spreads,omitempty"`
+	ElectionV2 bool `json:"electionV2,omitempty"`
 }
 
 // The states of a Heartbeat.
@@ -85,7 +88,7 @@ var peerStates = [...]string{model.PeerFit: Heard, model.PeerNew: New, model.Pee
 // Heartbeats converts the peers of a snapshot.
 func Heartbeats(peers []model.Peer) (all []Heartbeat) {
 	for _, p := range peers {
-		all = append(all, Heartbeat{p.NodeName, peerStates[p.State], p.Links})
+		all = append(all, Heartbeat{p.NodeName, peerStates[p.State], p.Links, p.Spreads, p.ElectionV2})
 	}
 	return all
 }
@@ -94,7 +97,8 @@ func Heartbeats(peers []model.Peer) (all []Heartbeat) {
 func Peers(heartbeats []Heartbeat) (all []model.Peer) {
 	for _, h := range heartbeats {
 		if i := slices.Index(peerStates[:], h.State); i >= 0 {
-			all = append(all, model.Peer{NodeName: h.Node, State: model.PeerState(i), Links: h.Links})
+			all = append(all, model.Peer{NodeName: h.Node, State: model.PeerState(i), Links: h.Links,
+				Spreads: h.Spreads, ElectionV2: h.ElectionV2})
 		}
 	}
 	return all

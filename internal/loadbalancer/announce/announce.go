@@ -1,7 +1,7 @@
 // Package announce plans which nodes announce each load balancer address, with the reason why every other node does
 // not. reach.go finds the nodes that can serve an address. Each of them advertises it by BGP (routes.go), and one of
 // them is chosen to announce it on the LAN (choice.go). With direct server return, that node spreads the connections
-// over the others (spread.go).
+// over the others (spread.go), and needs no pod itself (edge.go). sharing.go settles Services that share an address.
 //
 // On the LAN, an address has one announcer at a time, because all its traffic goes to the node that answers for it.
 // The announcer is chosen by rendezvous hashing. So every node comes to the same result by itself, and when a node
@@ -16,6 +16,7 @@
 package announce
 
 import (
+	"iter"
 	"net/netip"
 	"slices"
 
@@ -27,58 +28,60 @@ type Reason uint8
 
 // The reasons. The first ones are about the address, and the others about a node.
 const (
-	Elsewhere       Reason = iota + 1 // another load balancer runs, and both would answer
-	NoPool                            // no pool has the address
-	Unserved                          // no Service in force has a frontend there
-	NoEndpoint                        // none of its Services has a ready endpoint
-	Unadvertised                      // no advertisement selects its pool and one of its Services
-	Excluded                          // by a label of the node
-	NotSelected                       // no L2Advertisement of the address selects the node
-	NodeUnready                       // the node is not Ready
-	NoFamily                          // the node has no address of the IP family
-	NodeSilent                        // its agent no longer sends heartbeats
-	NodeCutOff                        // its agent hears fewer than half of the other agents
-	NodeNew                           // its agent has only just come back
-	NodeLeaving                       // it is being removed from the cluster
-	NoLocal                           // externalTrafficPolicy is Local, and no endpoint on the node can serve
-	OnlyTerminating                   // externalTrafficPolicy is Local, and all that can serve on the node are terminating
-	NotChosen                         // another node announces it
-	NoAgent                           // the API knows no live agent on the node, and none is heard
-	Foreign                           // its Services belong to another load balancer
-	NotRouted                         // no BGPAdvertisement of the address selects the node
-	NoPeer                            // the node has no session with a peer that should get the address
-	NoNetwork                         // the node has the condition NetworkUnavailable
-	NoCarrier                         // the links on which the node would announce the address are down
-	NoSpreading                       // its heartbeats do not say that it takes part in direct server return
-	OtherSubnet                       // packets cannot be passed to it by MAC address
+	Elsewhere         Reason = iota + 1 // another load balancer runs, and both would answer
+	NoPool                              // no pool has the address
+	Unserved                            // no Service in force has a frontend there
+	NoEndpoint                          // none of its Services has a ready endpoint
+	Unadvertised                        // no advertisement selects its pool and one of its Services
+	Excluded                            // by a label of the node
+	NotSelected                         // no L2Advertisement of the address selects the node
+	NodeUnready                         // the node is not Ready
+	NoFamily                            // the node has no address of the IP family
+	NodeSilent                          // its agent no longer sends heartbeats
+	NodeCutOff                          // its agent hears fewer than half of the other agents
+	NodeNew                             // its agent has only just come back
+	NodeLeaving                         // it is being removed from the cluster
+	NoLocal                             // externalTrafficPolicy is Local, and no endpoint on the node can serve
+	OnlyTerminating                     // externalTrafficPolicy is Local, and all that can serve on the node are terminating
+	NotChosen                           // another node announces it
+	NoAgent                             // the API knows no live agent on the node, and none is heard
+	Foreign                             // its Services belong to another load balancer
+	NotRouted                           // no BGPAdvertisement of the address selects the node
+	NoPeer                              // the node has no session with a peer that should get the address
+	NoNetwork                           // the node has the condition NetworkUnavailable
+	NoCarrier                           // the links on which the node would announce the address are down
+	NoSpreading                         // its heartbeats do not say that it takes part in direct server return
+	OtherSubnet                         // packets cannot be passed to it by MAC address
+	OtherServiceFirst                   // it lacks the pods of a Service that has precedence at a shared address
 )
 
 var reasons = [...]string{
-	0:               "announced",
-	Elsewhere:       "another load balancer runs in the cluster (minato status names it)",
-	NoPool:          "no pool has this address",
-	Unserved:        "no node answers there: another Service has its ports, or another proxy serves its Service",
-	NoEndpoint:      "no endpoint is ready",
-	Unadvertised:    "no L2Advertisement or BGPAdvertisement selects its pool and its Service",
-	NotSelected:     "no L2Advertisement selects the node",
-	Excluded:        "label node.kubernetes.io/exclude-from-external-load-balancers",
-	NodeUnready:     "node not Ready",
-	NoFamily:        "node without an address of this IP family",
-	NodeSilent:      "no heartbeat from the node",
-	NodeCutOff:      "the node hears fewer than half of the other nodes",
-	NodeNew:         "the node has only just come back",
-	NodeLeaving:     "the node is being removed from the cluster",
-	NoLocal:         "externalTrafficPolicy is Local, and no endpoint here is ready",
-	OnlyTerminating: "externalTrafficPolicy is Local, and the endpoints here are terminating",
-	NotChosen:       "another node is chosen",
-	NoAgent:         "no ready minato-agent runs on the node",
-	Foreign:         "another load balancer serves its Service",
-	NotRouted:       "no BGPAdvertisement selects the node",
-	NoPeer:          "the node has no BGPPeer for this address and its IP family",
-	NoNetwork:       "node condition NetworkUnavailable",
-	NoCarrier:       "its link for this address has no carrier",
-	NoSpreading:     "its agent is too old or still starting, or its kernel cannot pass packets on",
-	OtherSubnet:     "the node is on another subnet",
+	0:                 "announced",
+	Elsewhere:         "another load balancer runs in the cluster (minato status names it)",
+	NoPool:            "no pool has this address",
+	Unserved:          "no node answers there: another Service has its ports, or another proxy serves its Service",
+	NoEndpoint:        "no endpoint is ready",
+	Unadvertised:      "no L2Advertisement or BGPAdvertisement selects its pool and its Service",
+	NotSelected:       "no L2Advertisement selects the node",
+	Excluded:          "label node.kubernetes.io/exclude-from-external-load-balancers",
+	NodeUnready:       "node not Ready",
+	NoFamily:          "node without an address of this IP family",
+	NodeSilent:        "no heartbeat from the node",
+	NodeCutOff:        "the node hears fewer than half of the other nodes",
+	NodeNew:           "the node has only just come back",
+	NodeLeaving:       "the node is being removed from the cluster",
+	NoLocal:           "externalTrafficPolicy is Local, and no endpoint here is ready",
+	OnlyTerminating:   "externalTrafficPolicy is Local, and the endpoints here are terminating",
+	NotChosen:         "another node is chosen",
+	NoAgent:           "no ready minato-agent runs on the node",
+	Foreign:           "another load balancer serves its Service",
+	NotRouted:         "no BGPAdvertisement selects the node",
+	NoPeer:            "the node has no BGPPeer for this address and its IP family",
+	NoNetwork:         "node condition NetworkUnavailable",
+	NoCarrier:         "its link for this address has no carrier",
+	NoSpreading:       "its agent is too old or still starting, or the node cannot pass packets on",
+	OtherSubnet:       "the node is on another subnet",
+	OtherServiceFirst: "the address is shared, and the Service that has precedence has no ready endpoint here",
 }
 
 func (r Reason) String() string { return reasons[r] }
@@ -123,6 +126,15 @@ func (a *Announcement) LeftOut() (all []LeftOut) {
 		}
 	}
 	return append(all, slices.Concat(able[:]...)...)
+}
+
+// Frontends returns the frontends at the address, with their Services.
+func (a *Announcement) Frontends() iter.Seq2[*model.Service, model.Frontend] {
+	var services []*model.Service
+	for _, name := range a.Services {
+		services = append(services, a.cluster.Service(name))
+	}
+	return frontends(a.Addr, services)
 }
 
 // Able reports whether a node can forward connections to the address, although another node announces it.

@@ -9,7 +9,8 @@ import (
 // cluster is a snapshot, with what it takes to judge one node without a look at the others.
 type cluster struct {
 	*model.Snapshot
-	included int // nodes without the label that excludes them
+	included   int  // nodes without the label that excludes them
+	electionV2 bool // see allKnowElectionV2
 }
 
 func (c cluster) next(s *model.Snapshot, changes model.Changes) cluster {
@@ -22,7 +23,35 @@ func (c cluster) next(s *model.Snapshot, changes model.Changes) cluster {
 			c.included++
 		}
 	}
+
+	if changes.Peers || len(changes.NodeChanges)+len(changes.Agents) > 0 {
+		c.electionV2 = allKnowElectionV2(s)
+	}
 	return c
+}
+
+// allKnowElectionV2 reports whether the rules of sharing.go and edge.go may choose the announcer. Each agent computes
+// the election alone, so all that may announce must have said that they know these rules.
+func allKnowElectionV2(s *model.Snapshot) bool {
+	if len(s.Peers) == 0 || s.NodeCount() > model.MaxHeartbeatNodes {
+		return false
+	}
+
+	heard := map[string]bool{}
+	for _, p := range s.Peers {
+		// An agent that is gone does not count, because those that start later never learn its version.
+		if !p.ElectionV2 && p.State < model.PeerSilent {
+			return false
+		}
+		heard[p.NodeName] = true
+	}
+
+	for n := range s.Nodes() {
+		if n.Ready && !heard[n.Name] && !s.LacksAgent(n.Name) {
+			return false
+		}
+	}
+	return true
 }
 
 // candidate is a node with the reason why it cannot announce any address, 0 when it can.
@@ -32,6 +61,7 @@ type candidate struct {
 	// onlyExcluded says that nothing but its label keeps it from announcing.
 	onlyExcluded bool
 	links        *model.LANLinks // see model.Peer
+	spreads      bool            // the same
 }
 
 // reluctant reports whether the node announces only if no other node can. After a pause of the whole machine, all are
@@ -46,6 +76,7 @@ func (c cluster) judge(n *model.Node) candidate {
 	judged, state, heard := candidate{Node: n}, model.PeerFit, false
 	if i := slices.IndexFunc(c.Peers, func(p model.Peer) bool { return p.NodeName == n.Name }); i >= 0 {
 		judged.links, state, heard = c.Peers[i].Links, c.Peers[i].State, len(c.Peers) > 1
+		judged.spreads = c.Peers[i].Spreads
 	}
 	switch {
 	case !n.Ready:

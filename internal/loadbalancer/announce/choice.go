@@ -19,9 +19,11 @@ type choice struct {
 	*reach
 	suffix  string // of the text that is hashed
 	allowed []model.Advertisement
+	electionV2 bool // see allKnowElectionV2
 
 	shortlist *shortlist // nil unless anywhere
 	best      score      // zero: no node can announce the address
+	passesOn bool // best has no endpoint; see edge.go
 }
 
 // score orders the nodes for one address. The lowest one wins.
@@ -29,14 +31,15 @@ type score struct {
 	node string
 	// unplugged nodes come last. If one is chosen all the same, its agent reports the link.
 	unplugged bool
+	shortfall shortfall
 	rank      rank
 	permission
 	weight [sha256.Size]byte
 }
 
 func (s score) compare(o score) int {
-	return cmp.Or(model.CompareBool(s.unplugged, o.unplugged), cmp.Compare(s.rank, o.rank),
-		cmp.Compare(o.preference, s.preference), bytes.Compare(s.weight[:], o.weight[:]))
+	return cmp.Or(model.CompareBool(s.unplugged, o.unplugged), cmp.Compare(s.shortfall, o.shortfall),
+		cmp.Compare(s.rank, o.rank), cmp.Compare(o.preference, s.preference), bytes.Compare(s.weight[:], o.weight[:]))
 }
 
 // beats reports whether s is better than o, which may be zero.
@@ -66,6 +69,9 @@ func (c *choice) score(n candidate) (score, Reason) {
 func (c *choice) withEndpoints(s score, n *model.Node) (_ score, ok bool) {
 	r, ok := c.serves(n)
 	s.rank += r
+	if c.electionV2 {
+		s.shortfall = c.shortfall(n)
+	}
 	return s, ok
 }
 
@@ -76,24 +82,34 @@ func (c *choice) reason(in cluster, n *model.Node) (r rank, why Reason, can bool
 	if why != 0 {
 		return 0, why, false
 	}
-	switch s, can = c.withEndpoints(s, n); {
-	case !can:
-		return 0, NoLocal, false
+
+	if c.passesOn && !judged.spreads {
+		return 0, NoSpreading, false
+	}
+	if !c.passesOn {
+		if s, can = c.withEndpoints(s, n); !can {
+			return 0, NoLocal, false
+		}
+	}
+
+	switch {
 	case s.unplugged && n.Name != c.best.node:
 		return s.rank, NoCarrier, true
-	case s.rank == c.best.rank:
+	case s.rank == c.best.rank && s.shortfall == c.best.shortfall:
 		return s.rank, NotChosen, true
 	case s.rank >= onlyShares && c.best.rank < onlyShares:
 		return s.rank, NoLocal, true
-	case s.rank >= terminating && s.rank < onlyShares:
+	case s.rank >= terminating && s.rank < onlyShares && s.rank != c.best.rank:
 		return s.rank, OnlyTerminating, true
+	case s.shortfall != c.best.shortfall:
+		return s.rank, OtherServiceFirst, true
 	}
 	return s.rank, judged.unfit, true
 }
 
 // choose makes the choice for an address. It goes on with the shortlist of before if that still applies.
 func (r *round) choose(to *reach, allowed []model.Advertisement, before *Announcement) *choice {
-	c := &choice{reach: to, suffix: "#" + to.addr.String(), allowed: allowed}
+	c := &choice{reach: to, suffix: "#" + to.addr.String(), allowed: allowed, electionV2: r.electionV2}
 	switch {
 	case !c.anywhere:
 	case r.anew || before == nil || before.choice == nil || before.choice.shortlist == nil ||
@@ -102,7 +118,7 @@ func (r *round) choose(to *reach, allowed []model.Advertisement, before *Announc
 	default:
 		c.shortlist = r.updateShortlist(c, before.choice.shortlist)
 	}
-	c.best = r.best(c)
+	r.elect(c)
 	return c
 }
 
@@ -119,13 +135,23 @@ func (r *round) follow(c *choice) *choice {
 		s, why := c.score(n)
 		return n.Name == c.best.node || why == 0 && s.beats(c.best)
 	})
-	if list == c.shortlist && !contested {
+	withoutPod := c.passesOn || c.best.node == "" && c.mayPassOn() // then any node may matter
+	if list == c.shortlist && !contested && !withoutPod {
 		return c
 	}
 	next := *c
 	next.shortlist = list
-	next.best = r.best(&next)
+	r.elect(&next)
 	return &next
+}
+
+// elect sets the announcer of a new choice.
+func (r *round) elect(c *choice) {
+	c.best, c.passesOn = r.best(c), false
+	if c.best.node == "" && c.mayPassOn() {
+		c.best = r.bestWithoutPod(c)
+		c.passesOn = c.best.node != ""
+	}
 }
 
 // best finds the announcer. Endpoints only make a score worse, so it usually looks at those of one node.

@@ -47,7 +47,7 @@ type round struct {
 func newRound(before cluster, s *model.Snapshot, changes model.Changes) *round {
 	r := &round{cluster: before.next(s, changes)}
 	r.anew = before.Snapshot == nil || before.AgentsKnown() != s.AgentsKnown() ||
-		(before.included == 0) != (r.included == 0)
+		(before.included == 0) != (r.included == 0) || before.electionV2 != r.electionV2
 	if r.anew {
 		return r
 	}

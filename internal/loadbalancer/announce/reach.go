@@ -15,10 +15,11 @@ type reach struct {
 	hosts    []string // nodes with endpoints of the Services that have policy Local, sorted
 	// lastResort says that only the hosts can serve the address, and that all its Services allow excluded ones then.
 	lastResort bool
+	precedence []*model.Service // see byPrecedence
 }
 
 func newReach(addr netip.Addr, services []*model.Service) *reach {
-	r := &reach{addr: addr, services: services}
+	r := &reach{addr: addr, services: services, precedence: byPrecedence(services)}
 	for _, s := range services {
 		if s.ExternalTrafficPolicy != model.Local {
 			r.anywhere = true
@@ -57,10 +58,13 @@ func (r *reach) isHost(n candidate) bool {
 
 // serves ranks a node by the backends that it has for connections from outside, at any port of the address. ok is false
 // if it has none. A port with shares is served by any node, if only to refuse connections, so the other ports decide.
-func (r *reach) serves(n *model.Node) (_ rank, ok bool) {
+func (r *reach) serves(n *model.Node) (_ rank, ok bool) { return r.rank(n, r.services) }
+
+// rank is like serves, for some of the Services.
+func (r *reach) rank(n *model.Node, services []*model.Service) (_ rank, ok bool) {
 	_, host := slices.BinarySearch(r.hosts, n.Name)
 	shares := false
-	for svc, f := range frontends(r.addr, r.services) {
+	for svc, f := range frontends(r.addr, services) {
 		if svc.HasShares(f.PortName) {
 			shares = true
 			continue

@@ -51,6 +51,7 @@ func (a *Announcement) MayDrain(node string, prefix netip.Prefix) bool {
 		return false
 	}
 	_, ok := a.reach.serves(n)
+	ok = ok && a.reach.servesFirst(n)
 	pool := a.cluster.LoadBalancing.Pool(a.Addr)
 	return ok && pool != nil && pool.Prefix(a.Addr, prefix.Bits()) == prefix
 }
@@ -121,6 +122,8 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 		return nil, why
 	case !serves:
 		return nil, NoLocal
+	case !a.reach.servesFirst(n):
+		return nil, OtherServiceFirst
 	}
 	return all, 0
 }

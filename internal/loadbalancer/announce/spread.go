@@ -1,6 +1,7 @@
 package announce
 
 import (
+	"cmp"
 	"net/netip"
 	"time"
 
@@ -49,37 +50,115 @@ func (a *Announcement) Spreads(subnets []netip.Prefix) (all []Spread) {
 }
 
 func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []netip.Prefix) Spread {
-	out := Spread{At: f.Addr, Service: s.Name}
 	hosts := map[string]bool{}
 	for b := range s.Backends(f.PortName, f.Protocol) {
 		hosts[b.NodeName] = true
 	}
+
+	var offers []offer
+	var best *standing
 	for _, p := range a.cluster.Peers {
 		n := a.cluster.NodeNamed(p.NodeName)
 		if n == nil {
 			continue
 		}
-		m, endpoints := Member{Node: n.Name, Addr: n.Addr(a.Addr.Is6()), Host: hosts[n.Name]}, 0
-		if m.Host {
-			endpoints = len(model.Select(s, f, n, model.Outside).Backends)
+
+		o := offer{Member: Member{Node: n.Name, Addr: n.Addr(a.Addr.Is6()), Host: hosts[n.Name]}, state: p.State}
+		var usable model.Selection
+		if o.Host {
+			usable = model.Select(s, f, n, model.Outside)
+			o.endpoints = len(usable.Backends)
 		}
-		why := unreachable(p, m.Addr, subnets)
-		if p.State == model.PeerSilent && (why != 0 || givesUp(s, n)) {
-			why = NodeSilent
+
+		o.why = unreachable(p, o.Addr, subnets)
+		if p.State == model.PeerSilent && (o.why != 0 || givesUp(s, n)) {
+			o.why = NodeSilent
 		}
-		if why == 0 {
-			why = a.unfitToShare(n, endpoints)
-			if why == 0 {
-				m.Weight = endpoints
-			}
-			m.Unheard = m.Weight == 0 && (p.State == model.PeerSilent || p.State == model.PeerStopped)
-			out.Members = append(out.Members, m)
+		o.isMember = o.why == 0
+		if o.isMember {
+			o.standing, o.why = a.standingOf(n, usable)
 		}
-		if why != 0 && endpoints > 0 {
-			out.LeftOut = append(out.LeftOut, LeftOut{n.Name, why})
+		if o.why == 0 && (best == nil || o.standing.compare(*best) < 0) {
+			best = &o.standing
+		}
+		offers = append(offers, o)
+	}
+
+	out := Spread{At: f.Addr, Service: s.Name}
+	for _, o := range offers {
+		if o.why == 0 {
+			o.why = o.standing.behind(*best)
+		}
+		if o.why == 0 {
+			o.Weight = o.endpoints
+		} else if o.endpoints > 0 {
+			out.LeftOut = append(out.LeftOut, LeftOut{o.Node, o.why})
+		}
+		if o.isMember {
+			o.Unheard = o.Weight == 0 && (o.state == model.PeerSilent || o.state == model.PeerStopped)
+			out.Members = append(out.Members, o.Member)
 		}
 	}
 	return out
+}
+
+// offer is what a node can do for one port.
+type offer struct {
+	Member
+	state     model.PeerState
+	isMember  bool
+	endpoints int
+	standing  standing
+	why       Reason // it gets no new connections
+}
+
+// standing orders the nodes that could get new connections to a port. Only those with the best one do.
+type standing struct {
+	rank       rank
+	unselected bool   // by the L2Advertisements
+	reluctance Reason // why the rank is a reluctant one
+}
+
+func (s standing) compare(o standing) int {
+	return cmp.Or(cmp.Compare(s.rank, o.rank), model.CompareBool(s.unselected, o.unselected))
+}
+
+// behind says why a node gets no new connections beside one with the best standing; 0 if it gets some.
+func (s standing) behind(best standing) Reason {
+	switch {
+	case s.compare(best) == 0:
+		return 0
+	case s.unselected && !best.unselected:
+		return NotSelected
+	case s.rank >= terminating:
+		return OnlyTerminating
+	}
+	return s.reluctance
+}
+
+// standingOf judges a node with its usable endpoints of a port. It must be as fit as the announcing node has to be.
+func (a *Announcement) standingOf(n *model.Node, usable model.Selection) (standing, Reason) {
+	if len(usable.Backends) == 0 || a.choice == nil {
+		return standing{}, NoLocal
+	}
+
+	judged := a.cluster.judge(n)
+	s, why := a.choice.score(judged)
+	unselected := why == NotSelected && a.choice.mayPassOn()
+	if unselected {
+		s, why = a.choice.scoreAnywhere(judged)
+	}
+	if why != 0 {
+		return standing{}, why
+	}
+	if s.unplugged && n.Name != a.Node {
+		return standing{}, NoCarrier
+	}
+
+	if usable.Fallback {
+		s.rank += terminating
+	}
+	return standing{rank: s.rank, unselected: unselected, reluctance: judged.unfit}, 0
 }
 
 // SettleTime is how long nodes may disagree about the members without resetting a connection.
@@ -100,18 +179,6 @@ func unreachable(p model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
 		return NoFamily
 	case !model.Within(subnets, addr):
 		return OtherSubnet
-	}
-	return 0
-}
-
-// unfitToShare says why a node gets no new connections. It gets some if it could announce the address as well as the
-// node that does.
-func (a *Announcement) unfitToShare(n *model.Node, endpoints int) Reason {
-	if endpoints == 0 || a.choice == nil {
-		return NoLocal
-	}
-	if _, why, _ := a.choice.reason(a.cluster, n); why != NotChosen {
-		return why
 	}
 	return 0
 }

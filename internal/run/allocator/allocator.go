@@ -34,7 +34,8 @@ func (a Allocator) Writers() []func(context.Context) error {
 	}
 	statuses := announced.Config{API: a.API, Namespace: a.Pools.Namespace()}
 	statuses.Source = a.Heard
-	return append(all, statuswriter.New(statuswriter.Config{API: a.API}).Run, a.followLinks, announced.New(statuses).Run)
+	return append(all, statuswriter.New(statuswriter.Config{API: a.API}).Run, a.followLinks, announced.New(statuses).Run,
+		statuswriter.NewUnreachedRecorder(statuses.API, 0).Run)
 }
 
 // followLinks keeps the networks of this node's links in the snapshots until ctx ends. The pools are compared with

@@ -108,6 +108,10 @@ func (lb Balancers) unannounced(s *model.Service, a *announce.Announcement) (why
 			"the pool", a.Pool))
 	case s.ExternalTrafficPolicy == model.Local:
 		advice = append(advice, "set externalTrafficPolicy: Cluster, so that every ready node can announce it")
+		if slices.ContainsFunc(a.LeftOut(), func(l announce.LeftOut) bool { return l.Reason == announce.NotSelected }) {
+			advice = append(advice, "a selected node without a pod announces it only with "+model.DirectAnnotation+
+				"=true, and if all agents are up to date and send heartbeats")
+		}
 	}
 	if !lb.Foreign || lb.Snapshot.AgentsKnown() {
 		advice = append(advice,

@@ -148,7 +148,11 @@ func (c *serviceCheck) loadBalancer(s *model.Service) {
 			"address: "+why, advice...)
 	}
 	for _, a := range s.LoadBalancerAddrs {
-		if of := c.Announcements().Of(a); of != nil && of.Routed() {
+		of := c.Announcements().Of(a)
+		if of != nil {
+			c.sharedAddress(s, of)
+		}
+		if of != nil && of.Routed() {
 			c.routedBalancer(s, of)
 		} else if of != nil && !cause.ByOthers(of) && of.Why != announce.Unserved {
 			if why, advice, certain := c.Balancers().Unreachable(s, of); why != "" {
@@ -156,6 +160,16 @@ func (c *serviceCheck) loadBalancer(s *model.Service) {
 			}
 		}
 	}
+}
+
+// sharedAddress checks that the nodes at which an address is announced lead to the pods of a Service.
+func (c *serviceCheck) sharedAddress(s *model.Service, a *announce.Announcement) {
+	f := a.Unreached(s)
+	if f.Text == "" {
+		return
+	}
+	heartbeatsUnknown := s.DirectReturn && len(c.Snapshot.Peers) == 0 // they say whether the node passes packets on
+	c.found(f.Code, severityOf(!heartbeatsUnknown), "Service", s.Name, "spec.externalTrafficPolicy", f.Text, f.Fix)
 }
 
 // routedBalancer checks an address with routes. It is broken only if neither BGP nor the LAN leads to it.

@@ -1,0 +1,99 @@
+package statuswriter
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"time"
+
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/model"
+	"minato/internal/statuswriter/events"
+)
+
+// noTraffic is the reason of the Event about a Service whose address is announced by a node without its pods.
+const noTraffic = "NoTraffic"
+
+// UnreachedRecorder records an Event for each Service that announce.Announcement.Unreached has a finding about.
+type UnreachedRecorder struct {
+	api      API
+	settle   time.Duration
+	problems *events.Recorder
+
+	last   *model.Snapshot
+	atRisk map[model.ServiceName]bool
+	plan   *announce.Plan // empty while no Service is at risk, so that it takes no memory then
+}
+
+// NewUnreachedRecorder makes an UnreachedRecorder. The snapshots of api must say which nodes are heard. settle is how
+// long a problem must last; 0 means 2 s.
+func NewUnreachedRecorder(api API, settle time.Duration) *UnreachedRecorder {
+	return &UnreachedRecorder{
+		api:      api,
+		settle:   cmp.Or(settle, settleTime),
+		problems: api.newRecorder(nil),
+		last:     model.Empty(),
+		atRisk:   map[model.ServiceName]bool{},
+		plan:     &announce.Plan{},
+	}
+}
+
+// Run records until ctx ends, and then returns nil.
+func (r *UnreachedRecorder) Run(ctx context.Context) error {
+	defer r.problems.Start(ctx)()
+	return r.api.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+		r.read(s)
+		return 0
+	})
+}
+
+func (r *UnreachedRecorder) read(s *model.Snapshot) {
+	review := map[model.ServiceName]bool{}
+	for _, c := range model.Diff(r.last, s).Services {
+		if isAtRisk(c.New) {
+			r.atRisk[c.Name] = true
+			review[c.Name] = true
+		} else if r.atRisk[c.Name] {
+			delete(r.atRisk, c.Name)
+			r.problems.Forget(events.Service(c.Name))
+		}
+	}
+
+	plan := &announce.Plan{}
+	if len(r.atRisk) > 0 {
+		plan = r.plan.Next(s)
+		plan.Diff(r.plan, func(_ netip.Addr, _, now *announce.Announcement) {
+			if now == nil {
+				return
+			}
+			for _, name := range now.Services {
+				review[name] = r.atRisk[name]
+			}
+		})
+	}
+
+	for name, atRisk := range review {
+		if atRisk {
+			r.problems.Set(noTraffic, events.Service(name), r.settle, unreached(plan, s.Service(name))...)
+		}
+	}
+	r.last, r.plan = s, plan // last, so that the next call repeats the work after a panic
+}
+
+// isAtRisk reports whether a node without the pods of a Service may announce its address. s may be nil.
+func isAtRisk(s *model.Service) bool {
+	return s != nil && s.ExternalTrafficPolicy == model.Local && (s.LoadBalancer.Sharing != "" || s.DirectReturn)
+}
+
+func unreached(plan *announce.Plan, s *model.Service) (all []events.Problem) {
+	for _, addr := range s.LoadBalancerAddrs {
+		a := plan.Of(addr)
+		if a == nil {
+			continue
+		}
+		if f := a.Unreached(s); f.Text != "" {
+			all = append(all, events.Problem{Reason: noTraffic, Text: f.String()})
+		}
+	}
+	return all
+}
