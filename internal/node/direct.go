@@ -7,21 +7,55 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/direct"
+	"minato/internal/loadbalancer/announce/pass"
+	"minato/internal/loadbalancer/announce/relay"
+	"minato/internal/sys/nfnl"
 )
 
-// openDirect prepares direct server return. Its rules stay after Close.
-func (n *Node) openDirect() (err error) {
-	c := direct.Config{Node: n.cfg.Node, Join: n.cfg.LoadBalancer.SetSpreads, Alone: n.cfg.Sockets.Alone(),
-		Warn: n.warn("DirectServerReturnUnavailable"), Log: n.cfg.Log}
-	if n.cfg.Proxy != nil {
-		c.Commit = n.Commit
+// openPassing prepares the relay and direct server return, which pass packets to other nodes. Their rules stay after
+// Close.
+func (n *Node) openPassing() (*relay.Relay, error) {
+	cfg := n.cfg
+	var commit func(*nfnl.Batch) error
+	if cfg.Proxy != nil {
+		commit = n.Commit
 	}
-	if n.direct, err = direct.New(c); err != nil {
-		return err
+
+	path, err := pass.New(pass.Config{Node: cfg.Node, Commit: commit, SetSpreads: cfg.LoadBalancer.SetSpreads,
+		Report: n.reportObstacle, Log: cfg.Log})
+	if err != nil {
+		return nil, err
+	}
+	n.close = append(n.close, path.Close)
+	n.run("path to other nodes", path.Run)
+
+	r, err := relay.New(relay.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: cfg.Node.Addrs[0], Path: path,
+		Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
+	if err != nil {
+		return nil, err
+	}
+	n.close = append(n.close, r.Close)
+
+	n.direct, err = direct.New(direct.Config{Node: cfg.Node, Commit: commit, Path: path,
+		Heartbeats: cfg.LoadBalancer.SetSpreads != nil, Alone: cfg.Sockets.Alone(),
+		Warn: n.warn("DirectServerReturnUnavailable"), Log: cfg.Log})
+	if err != nil {
+		return nil, err
 	}
 	n.close = append(n.close, n.direct.Close)
 	n.serve(n.direct.Name(), n.direct.Run)
-	return nil
+	return r, nil
+}
+
+// reportObstacle shows in the status why the node cannot pass packets on; "" if it can again.
+func (n *Node) reportObstacle(obstacle string) {
+	note := ""
+	if obstacle != "" {
+		note = "the node cannot pass packets to other nodes, so it takes no part in direct server return, and " +
+			"connections end when their IP moves to it: " + obstacle
+		n.cfg.Log.Warn("cannot pass packets to other nodes", "reason", obstacle)
+	}
+	n.cfg.Board.Note(n.Name(), n.direct.Name(), note)
 }
 
 // Direct says how the node spreads the connections to a TCP port, or why it does not.

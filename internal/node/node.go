@@ -36,7 +36,6 @@ import (
 	"minato/internal/loadbalancer/announce/bgp"
 	"minato/internal/loadbalancer/announce/direct"
 	"minato/internal/loadbalancer/announce/lan"
-	"minato/internal/loadbalancer/announce/relay"
 	healthserver "minato/internal/loadbalancer/health/server"
 	"minato/internal/model"
 	"minato/internal/proxy"
@@ -100,7 +99,7 @@ type LoadBalancer struct {
 	Outlived    bool                                // the node goes on forwarding after this process has ended
 	IsNode      func(net.HardwareAddr) bool         // see lan.Config
 	AwaitTurn   func(context.Context) (done func()) // see bgp.Config
-	SetSpreads  func()                              // of the node's heartbeats; nil without them
+	SetSpreads  func(bool)                          // of the node's heartbeats; nil without them
 	// SessionChanged records an Event about a BGP session. It must not block, and may be nil.
 	SessionChanged func(peer model.ConfigObject, s status.Session)
 }
@@ -278,15 +277,11 @@ func (n *Node) Commit(b *nfnl.Batch) error { return n.proxy.Commit(b) }
 func (n *Node) announcers() (all []apply.Publisher, err error) {
 	cfg := n.cfg
 	if !cfg.LoadBalancer.Alone {
-		r, err := relay.New(relay.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: cfg.Node.Addrs[0], Log: cfg.Log})
+		r, err := n.openPassing()
 		if err != nil {
 			return nil, err
 		}
-		n.close = append(n.close, r.Close)
 		all = append(all, r)
-		if err := n.openDirect(); err != nil {
-			return nil, err
-		}
 	}
 	for _, addr := range []netip.Addr{cfg.Node.Addr(false), cfg.Node.Addr(true)} {
 		if !addr.IsValid() {

@@ -55,7 +55,7 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	want := map[string]bool{"data path": false, "flows": false,
+	want := map[string]bool{"data path": false, "flows": false, "path to other nodes": false,
 		"direct return": true, "drain": false, "resets": false, "health checks": true, "arp announcements": true,
 		"BGP": true, "ingress": true, "NodePorts at the loopback": true}
 	if got := started(n.Start); !maps.Equal(got, want) {

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package spreading tests direct server return with real packets.
+// Package spreading tests direct server return and the relay with real packets.
 //
 //	clients.go  connects to a load balancer address, whose pods answer with their name and the client's address
 //	lan.go      has nodes without an API, which get each snapshot when a test says so

@@ -16,6 +16,8 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/direct"
+	"minato/internal/loadbalancer/announce/pass"
+	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
@@ -40,6 +42,8 @@ type Node struct {
 	NS, Pods  netns.NS
 	Dataplane *kernel.Applier
 	Direct    *direct.Applier
+	Relay     *relay.Relay
+	Path      *pass.Path
 	Joined    bool
 	Events    []string
 	t         testing.TB
@@ -63,7 +67,7 @@ func NewLAN(t testing.TB, nodes int) *LAN {
 		for i := range nodes {
 			n := l.addNode(i + 1)
 			e.SetNode(n.Node)
-			peers = append(peers, model.Peer{NodeName: n.Name, Spreads: true})
+			peers = append(peers, model.Peer{NodeName: n.Name, Spreads: true, ElectionV2: true})
 		}
 	})
 	l.Snapshot = l.Snapshot.WithPeers(peers)
@@ -117,21 +121,30 @@ func (n *Node) must(err error) {
 	}
 }
 
-// Restart replaces the node's Applier, as a new process does.
+// Restart replaces the parts of the node that pass packets on, as a new process does.
 func (n *Node) Restart() {
+	log := slog.New(slog.NewTextHandler(n.t.Output(), nil))
+	warn := func(_ []model.ServiceName, text string) { n.Events = append(n.Events, text) }
 	n.Joined = false
-	a, err := direct.New(direct.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Join: func() { n.Joined = true },
-		Warn: func(_ []model.ServiceName, text string) { n.Events = append(n.Events, text) },
-		Log:  slog.New(slog.NewTextHandler(n.t.Output(), nil))})
+
+	path, err := pass.New(pass.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Log: log,
+		SetSpreads: func(spreads bool) { n.Joined = spreads }})
 	n.must(err)
-	n.t.Cleanup(func() { a.Close() })
-	n.Direct = a
+	r, err := relay.New(relay.Config{Node: n.Name, Netns: n.NS, Addr: n.Addrs[0], Path: path, Warn: warn, Log: log})
+	n.must(err)
+	a, err := direct.New(direct.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Path: path, Heartbeats: true,
+		Warn: warn, Log: log})
+	n.must(err)
+
+	n.t.Cleanup(func() { n.must(errors.Join(a.Close(), r.Close(), path.Close())) })
+	n.Path, n.Relay, n.Direct = path, r, a
 }
 
 // Apply programs a snapshot.
 func (n *Node) Apply(s *model.Snapshot) {
 	n.t.Helper()
 	s = s.On(n.Node)
+	n.must(n.Relay.Withdraw(n.t.Context(), s))
 	failed, err := n.Dataplane.Program(n.t.Context(), s)
 	_, directErr := n.Direct.Program(n.t.Context(), s)
 	n.must(errors.Join(err, directErr, n.Dataplane.Reap(n.t.Context(), s)))

@@ -111,3 +111,63 @@ func TestANodePortAndAnExternalIPOfTwoNamespaces(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
+	t.Parallel()
+	w := startTenants(t)
+	const (
+		key  = "metallb.io/allow-shared-ip: chart"
+		spec = "type: LoadBalancer, externalTrafficPolicy: Local, ports: [{port: %d, targetPort: 80}]"
+	)
+	ip := func(namespace string) string {
+		const path = "jsonpath={.status.loadBalancer.ingress[0].ip}"
+		w.Kubectl(t, "wait", "--namespace", namespace, "service/web", "--for="+path)
+		return w.Kubectl(t, "get", "--namespace", namespace, "service/web", "-o", path)
+	}
+
+	// They get separate addresses.
+	w.service("blog", "web", key, fmt.Sprintf(spec, 80))
+	w.service("shop", "web", key, fmt.Sprintf(spec, 81))
+	shared, own := ip("blog"), ip("shop")
+	if shared == own {
+		t.Fatalf("both have %s", own)
+	}
+	w.awaitPage("", shared+":80", "blog")
+	w.awaitPage("", own+":81", "shop")
+
+	// On request they share one, and the younger Service learns that it gets no traffic.
+	w.Kubectl(t, "annotate", "--namespace=shop", "service/web", "metallb.io/loadBalancerIPs="+shared)
+	dark := "port 81/tcp gets no traffic at " + regexp.QuoteMeta(shared) + ", because node1 announces"
+	w.await("kubectl get events --namespace shop", "NoTraffic +service/web +"+dark)
+	w.await("explain --all", "shop/web.*"+strings.ReplaceAll(dark, " ", `\s+`))
+	w.await("explain "+shared+":81 --from lan", "verdict +dropped")
+	w.awaitPage("", shared+":80", "blog")
+
+	// Direct server return serves both.
+	for _, namespace := range []string{"blog", "shop"} {
+		w.Kubectl(t, "annotate", "--namespace", namespace, "service/web", "minato.io/direct-server-return=true")
+	}
+	w.awaitPage("", shared+":81", "shop")
+	w.awaitPage("", shared+":80", "blog")
+	w.await("explain "+shared+":81 --from lan", `verdict +delivered.*node2 \(100%\)`)
+
+	// So it does from a node without a pod.
+	w.Kubectl(t, "label", "node", "node3", "edge=")
+	w.apply(w.Verb("crds").Stdout)
+	w.Kubectl(t, "wait", "--for=condition=Established", "customresourcedefinitions", "--all")
+	w.apply(fmt.Sprintf(edgePool, shared))
+	w.await("show announcements", regexp.QuoteMeta(shared)+" +node3 +edge")
+	w.awaitPage("", shared+":81", "shop")
+	w.awaitPage("", shared+":80", "blog")
+	w.await("explain "+shared+":80 --from lan --probe", `verdict +delivered.*node3.*node1 \(100%\)`)
+	for _, command := range []string{"explain --all", "status", "diff"} {
+		commandsOf(t, w.World)(command)
+	}
+}
+
+const edgePool = `
+{apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {namespace: metallb-system, name: edge},
+ spec: {addresses: [%s/32]}}
+---
+{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {namespace: metallb-system, name: edge},
+ spec: {nodeSelectors: [{matchLabels: {edge: ""}}]}}`

@@ -37,6 +37,7 @@ import (
 	"minato/internal/dataplane/reset"
 	"minato/internal/loadbalancer/announce/direct"
 	"minato/internal/loadbalancer/announce/heartbeat"
+	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
 	"minato/internal/node"
@@ -330,7 +331,14 @@ func Cleanup(ctx context.Context) error {
 		return err
 	}
 	defer dataplane.Close()
-	return errors.Join(reset.Remove(netns.NS{}, dataplane), reset.RemoveInherited(netns.NS{}, dataplane),
-		dataplane.Remove(ctx), relay.Remove(netns.NS{}), direct.Remove(netns.NS{}, dataplane.Commit),
-		firewall.Remove(ctx, netns.NS{}))
+
+	var host netns.NS
+	return errors.Join(
+		reset.Remove(host, dataplane),
+		reset.RemoveInherited(host, dataplane),
+		dataplane.Remove(ctx),
+		relay.Remove(host, dataplane.Commit),
+		direct.Remove(host, dataplane.Commit),
+		pass.Remove(host, dataplane.Commit),
+		firewall.Remove(ctx, host))
 }

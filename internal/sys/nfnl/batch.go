@@ -107,10 +107,13 @@ func (b *Batch) DeleteTable(f Family, name string) {
 
 // AddChain creates a chain. An existing chain stays as it is.
 func (b *Batch) AddChain(c Chain) {
-	var base attrs
+	var base, device attrs
+	if c.Device != "" {
+		device = str(unix.NFTA_HOOK_DEV, c.Device)
+	}
 	if c.Type != "" {
 		base = slices.Concat(nested(unix.NFTA_CHAIN_HOOK, u32(unix.NFTA_HOOK_HOOKNUM, c.Hook),
-			u32(unix.NFTA_HOOK_PRIORITY, c.Priority)), str(unix.NFTA_CHAIN_TYPE, c.Type))
+			u32(unix.NFTA_HOOK_PRIORITY, c.Priority), device), str(unix.NFTA_CHAIN_TYPE, c.Type))
 	}
 	b.add(unix.NFT_MSG_NEWCHAIN, unix.NLM_F_CREATE, c.Family, []string{c.Table, c.Name}, base)
 }

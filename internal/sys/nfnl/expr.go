@@ -51,6 +51,8 @@ const (
 	MetaOIFName    MetaKey = unix.NFT_META_OIFNAME
 	MetaL4Proto    MetaKey = unix.NFT_META_L4PROTO
 	MetaMark       MetaKey = unix.NFT_META_MARK
+	MetaPriority   MetaKey = unix.NFT_META_PRIORITY
+	MetaEtherType  MetaKey = unix.NFT_META_PROTOCOL
 	MetaIIFKind    MetaKey = 26 // NFT_META_IIFKIND: bridge, veth, tun; hardware has no kind, which ends the rule
 	MetaOIFKind    MetaKey = 27
 	InterfaceBytes         = unix.IFNAMSIZ
@@ -257,6 +259,9 @@ func Duplicate(to Reg) Expr {
 	const sregAddr = 1 // NFTA_DUP_SREG_ADDR
 	return expr("dup", u32(sregAddr, to))
 }
+
+// ForwardTo sends the frame out of the link whose index is in a register. The rule's family must be Netdev.
+func ForwardTo(link Reg) Expr { return expr("fwd", u32(unix.NFTA_FWD_SREG_DEV, link)) }
 
 // Masquerade changes the connection's source to the address of the outgoing interface, with a random port.
 func Masquerade() Expr {

@@ -33,9 +33,10 @@ type Family uint8
 
 // The families that minato uses. A table of family Inet handles both IPv4 and IPv6.
 const (
-	Inet Family = unix.NFPROTO_INET
-	IPv4 Family = unix.NFPROTO_IPV4
-	IPv6 Family = unix.NFPROTO_IPV6
+	Inet   Family = unix.NFPROTO_INET
+	IPv4   Family = unix.NFPROTO_IPV4
+	IPv6   Family = unix.NFPROTO_IPV6
+	Netdev Family = unix.NFPROTO_NETDEV // its chains belong to one link
 )
 
 // FamilyOf returns the family of an address.
@@ -54,6 +55,8 @@ func (f Family) String() string {
 		return "ip"
 	case IPv6:
 		return "ip6"
+	case Netdev:
+		return "netdev"
 	}
 	return "any"
 }
@@ -83,6 +86,7 @@ const (
 	Input       Hook = unix.NF_INET_LOCAL_IN
 	Forward     Hook = unix.NF_INET_FORWARD
 	Output      Hook = unix.NF_INET_LOCAL_OUT
+	Egress      Hook = unix.NF_NETDEV_EGRESS // of family Netdev
 	Postrouting Hook = unix.NF_INET_POST_ROUTING
 )
 
@@ -107,7 +111,8 @@ type Chain struct {
 	Type     string
 	Hook     Hook
 	Priority int32
-	Drops    bool // its policy is drop; only when read from the kernel
+	Device   string // the link of a chain of family Netdev; only when written
+	Drops    bool   // its policy is drop; only when read from the kernel
 }
 
 // Rule is an nftables rule. The kernel assigns the Handle, which is needed to delete the rule.

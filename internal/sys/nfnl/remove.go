@@ -8,7 +8,7 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// RemoveTables deletes the IPv4 and IPv6 tables with a name. If there are none, the transaction is empty.
+// RemoveTables deletes the tables with a name. If there are none, the transaction is empty.
 func RemoveTables(ns netns.NS, name string, commit func(*Batch) error) error {
 	conn, err := Open(ns)
 	if err != nil {
@@ -16,7 +16,7 @@ func RemoveTables(ns netns.NS, name string, commit func(*Batch) error) error {
 	}
 	defer conn.Close()
 	b := NewBatch()
-	for _, f := range []Family{IPv4, IPv6} {
+	for _, f := range []Family{IPv4, IPv6, Netdev} {
 		tables, err := conn.Tables(f)
 		if err != nil {
 			return err

@@ -21,7 +21,8 @@ var suites = []guest.Suite{
 		"TestClientsOfADeadNodeAreReset"}},
 	{Package: "minato/internal/loadbalancer/announce/relay", Tests: []string{"TestAConnectionGoesOnWhenItsAddressMoves"}},
 	{Package: "minato/test/spreading",
-		Tests: []string{"TestConnectionsSurviveTheAnnouncingNode", "TestPacketTooBigFindsItsConnection"}},
+		Tests: []string{"TestConnectionsSurviveTheAnnouncingNode", "TestPacketTooBigFindsItsConnection",
+			"TestPassedPacketsLeaveThroughTheQueueFQ"}},
 	{Package: "minato/internal/dataplane/policy/kernel",
 		Tests: []string{"TestEveryKindOfRuleInBothFamilies", "TestAssociationsOfSCTP"}},
 	{Package: "minato/internal/dataplane/firewall", Tests: []string{"TestOpeningsThatAreThereAreNotWrittenAgain"}},
@@ -104,6 +105,6 @@ func TestTheKernelOfDebian12(t *testing.T) {
 	})
 	g.Run(t, `modprobe -r nft_dup_ipv4; echo 'install nft_dup_ipv4 /bin/false' >/etc/modprobe.d/no-dup.conf`)
 	g.Test(t, guest.Suite{Package: "minato/test/spreading", Tests: []string{"TestWithoutDupTheServiceIsPlainLocal"}})
-	g.Run(t, "rm /etc/modprobe.d/no-dup.conf")
+	g.Run(t, "rm /etc/modprobe.d/no-dup.conf; modprobe tun") // without udev, nothing loads it on demand
 	g.Test(t, suites...)
 }

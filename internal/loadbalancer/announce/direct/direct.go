@@ -36,6 +36,7 @@ import (
 
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/lan"
+	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
@@ -43,10 +44,10 @@ import (
 
 // Config is what an Applier works with.
 type Config struct {
-	Node   model.Node              // its Name, its namespace and its Addrs
-	Commit func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
-	// Join is called once other nodes may pass packets to this one. It is nil without heartbeats.
-	Join func()
+	Node       model.Node              // its Name, its namespace and its Addrs
+	Commit     func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
+	Path       *pass.Path
+	Heartbeats bool // the node sends them
 	// Alone is closed when no earlier process serves the node; nil if there was none.
 	Alone <-chan struct{}
 	Warn  func(services []model.ServiceName, text string) // records an Event; it must not block
@@ -69,6 +70,7 @@ type Applier struct {
 	hearing   time.Time // since when this process has the heartbeats for itself
 	listed    time.Time // when the links were read
 	relinked  bool      // they have changed since the last plan
+	blocked   string    // the obstacle of the Path, as of the last plan
 	retired   bool
 	failure   error
 }
@@ -76,9 +78,10 @@ type Applier struct {
 // address is what the node does for one address.
 type address struct {
 	spreads  []announce.Spread
-	hops     []*hops // of each spread
-	obstacle string  // why it is served as with plain Local
-	warning  string  // the last Event
+	hops     []*hops          // of each spread
+	wanted   []netip.AddrPort // the ports that it would spread without an obstacle of the Path
+	obstacle string           // why it is served as with plain Local
+	warning  string           // the last Event
 }
 
 // New makes an Applier. It commits a trial, so call it before the dataplane reads the kernel.
@@ -88,7 +91,7 @@ func New(cfg Config) (*Applier, error) {
 		return nil, err
 	}
 	a := &Applier{cfg: cfg, conn: conn, families: map[nfnl.Family]*family{}}
-	if cfg.Join == nil {
+	if !cfg.Heartbeats {
 		a.unable = errors.New("it sends no heartbeats")
 	}
 	if cfg.Commit == nil {
@@ -106,9 +109,10 @@ func New(cfg Config) (*Applier, error) {
 	}
 	a.inherited = a.inherited && a.unable == nil
 	if a.inherited {
-		cfg.Join()
+		cfg.Path.Join()
 	}
 	a.Reset()
+	cfg.Path.AddUser(a.wantedPorts)
 	return a, nil
 }
 
@@ -144,7 +148,12 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	if a.retired || next.LoadBalancing == nil || a.keepsInherited(next) {
 		return nil, nil
 	}
+	first := a.seen == nil
 	a.follow(next)
+	if first {
+		a.cfg.Path.Need() // only now is it known whether the last process's rules of the Path can go
+	}
+
 	a.failure = nil
 	for id, f := range a.families {
 		if f.have == nil || f.change(f.changes) != nil {
@@ -153,7 +162,7 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 		f.changes = ports{}
 	}
 	if a.unable == nil && a.failure == nil {
-		a.cfg.Join()
+		a.cfg.Path.Join()
 	}
 	return nil, nil
 }
@@ -195,7 +204,9 @@ func (a *Applier) follow(next *model.Snapshot) {
 	a.plan = old.Next(next)
 	changed := map[netip.Addr]bool{}
 	a.plan.Diff(old, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })
-	if a.plan.NodesChanged() || a.relinked {
+	blocked := a.cfg.Path.Obstacle()
+	if a.plan.NodesChanged() || a.relinked || blocked != a.blocked {
+		a.blocked = blocked
 		for addr := range a.addresses {
 			changed[addr] = true
 		}
@@ -220,8 +231,18 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 	}
 	now := address{obstacle: a.obstacle(f, planned)}
 	if now.obstacle == "" {
+		for s, frontend := range planned.Frontends() {
+			if s.DirectReturn && s.DirectPort(frontend) {
+				now.wanted = append(now.wanted, frontend.Addr)
+			}
+		}
+		a.cfg.Path.Need()
+		now.obstacle = a.blocked
+	}
+	if now.obstacle == "" {
 		now.spreads = planned.Spreads(f.subnets)
 	}
+
 	for _, s := range now.spreads {
 		same := func(o announce.Spread) bool { return o.At == s.At && slices.Equal(o.Members, s.Members) }
 		if i := slices.IndexFunc(old.spreads, same); i >= 0 {
@@ -237,6 +258,15 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 	}
 	now.warning = a.warn(planned, now, old.warning)
 	a.addresses[addr] = now
+}
+
+func (a *Applier) wantedPorts() (all []netip.AddrPort) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, planned := range a.addresses {
+		all = append(all, planned.wanted...)
+	}
+	return all
 }
 
 // ports returns all ports of a family.
@@ -285,5 +315,5 @@ func (a *Applier) Observe(context.Context) (differs bool, err error) {
 		}
 		differs = differs || f.have == nil
 	}
-	return differs || a.relinked, nil
+	return differs || a.relinked || a.blocked != a.cfg.Path.Obstacle(), nil
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/loadbalancer/announce"
+	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 )
@@ -23,15 +24,14 @@ const (
 	setNext      = "next"      // address . port . bucket -> the node after this one
 )
 
-// A packet that was passed on has a TTL of the form 101D HHHH, which no usual client's packet has. The kernel lowers it
-// with each hop, and so counts H down. Agents of all releases must agree on this form.
+// A packet that was passed on has a TTL of the form 101D HHHH; see pass.Mark. Agents of all releases must agree on
+// this form.
 const (
-	passed, passedMask = 0b1010_0000, 0b1110_0000
-	doubted            = 0b0001_0000 // some node may have the connection although none was found, so it is not reset
-	hopsMask           = 0b0000_1111
-	entering           = hopsMask          // H at the node that got the packet from the client
-	walking            = announce.MaxOrder // the bit of H that is set while further nodes may be asked
-	returning          = 0b0000_0100       // H for the hop back to the first node; it arrives without this bit
+	doubted   = 0b0001_0000 // some node may have the connection although none was found, so it is not reset
+	hopsMask  = 0b0000_1111
+	entering  = hopsMask          // H at the node that got the packet from the client
+	walking   = announce.MaxOrder // the bit of H that is set while further nodes may be asked
+	returning = 0b0000_0100       // H for the hop back to the first node; it arrives without this bit
 )
 
 // rules describes the table of one IP family.
@@ -69,8 +69,8 @@ func (r rules) kinds() []kind {
 	}
 }
 
-// The registers after those of a key.
-var nodeRegister, ttlRegister = nfnl.R(10), nfnl.R(15)
+// nodeRegister comes after the registers of a key.
+var nodeRegister = nfnl.R(10)
 
 func (r rules) frontend(k kind) []nfnl.Expr {
 	h := r.family.Header()
@@ -91,23 +91,13 @@ func decide(code nfnl.VerdictCode) []nfnl.Expr {
 	return []nfnl.Expr{nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: code})}
 }
 
-// ttl compares some bits of the TTL.
-func (r rules) ttl(mask byte, op nfnl.CmpOp, value byte) []nfnl.Expr {
-	return []nfnl.Expr{r.family.Header().LoadTTL(ttlRegister),
-		nfnl.Bitwise(ttlRegister, ttlRegister, []byte{mask}, []byte{0}), nfnl.Cmp(op, ttlRegister, []byte{value})}
-}
-
-func (r rules) setTTL(value byte) []nfnl.Expr {
-	return []nfnl.Expr{nfnl.Immediate(ttlRegister, []byte{value}), r.family.Header().SetTTL(ttlRegister)}
-}
-
 // all returns the rules. A packet that they accept is translated as for policy Local.
 func (r rules) all() (all []nfnl.Rule) {
 	h, reg := r.family.Header(), nfnl.R(0)
 	state := func(bits uint32) []nfnl.Expr { return nfnl.HasBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
-	fromClient, syn := r.ttl(passedMask, nfnl.NotEqual, passed), nfnl.HasTCPFlags(nfnl.SYN, nfnl.NotEqual)
-	doubt := []nfnl.Expr{h.LoadTTL(ttlRegister),
-		nfnl.Bitwise(ttlRegister, ttlRegister, []byte{^byte(doubted)}, []byte{doubted}), h.SetTTL(ttlRegister)}
+	ttl, mark := pass.TTL{Header: h}, pass.Direct()
+	fromClient, syn := ttl.Lacks(mark), nfnl.HasTCPFlags(nfnl.SYN, nfnl.NotEqual)
+	doubt := ttl.SetBits(doubted, doubted)
 	for _, k := range r.kinds() {
 		chain := "prerouting"
 		add := func(comment string, parts ...[]nfnl.Expr) {
@@ -120,18 +110,18 @@ func (r rules) all() (all []nfnl.Rule) {
 			nfnl.Decide(nfnl.Verdict{Code: nfnl.Goto, Chain: k.chain})})
 		chain = k.chain
 		if k.opensWithSYN {
-			add("new, to the first node", syn, fromClient, r.pass(k, setFirst, r.setTTL(passed|entering)...))
+			add("new, to the first node", syn, fromClient, r.pass(k, setFirst, ttl.Set(mark.Bits|entering)...))
 			add("new, for this node", syn, decide(nfnl.Accept))
 		}
-		add("returned to be reset", r.ttl(passedMask|walking|returning, nfnl.Equal, passed), decide(nfnl.Accept))
-		add("from the client", fromClient, r.setTTL(passed|entering))
+		add("returned to be reset", ttl.Compare(mark.Mask|walking|returning, nfnl.Equal, mark.Bits), decide(nfnl.Accept))
+		add("from the client", fromClient, ttl.Set(mark.Bits|entering))
 		add("maybe only outside the window", state(nfnl.CtStateInvalid), doubt)
 		add("nodes may disagree", in(setUnsettled), doubt)
-		add("to the first node", r.ttl(hopsMask, nfnl.Equal, entering), r.pass(k, setFirst))
-		add("to the next node", r.ttl(walking, nfnl.NotEqual, 0), r.pass(k, setNext))
-		add("not found, in doubt", r.ttl(doubted, nfnl.NotEqual, 0), decide(nfnl.Drop))
+		add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, entering), r.pass(k, setFirst))
+		add("to the next node", ttl.Compare(walking, nfnl.NotEqual, 0), r.pass(k, setNext))
+		add("not found, in doubt", ttl.Compare(doubted, nfnl.NotEqual, 0), decide(nfnl.Drop))
 		// The first node has an endpoint that resets the connection, and it applies the source ranges.
-		add("not found", r.pass(k, setFirst, r.setTTL(passed|returning)...))
+		add("not found", r.pass(k, setFirst, ttl.Set(mark.Bits|returning)...))
 	}
 	return all
 }

@@ -34,7 +34,8 @@
 //
 // While a link of the sender is down, the version is 3, and a zero byte and model.LANLinks as JSON follow the name.
 // Older agents would discard such a message. So only those get it whose own numbers have the highest bit set. The next
-// bit says that the sender takes part in direct server return. It is never cleared, so the numbers still grow.
+// bit says that the sender takes part in direct server return. Numbers must grow, so a sender that clears it begins a
+// new session. The third bit says that the sender knows the second version of the election (package announce).
 //
 // A message is accepted if it comes from the address and port of the member that it names, has the right signature, and
 // is new: it echoes the receiver's session, and its number is greater than the last one. So a recorded message is
@@ -107,7 +108,6 @@ type Config struct {
 // Heartbeat sends and receives the heartbeats of one agent. Its methods are safe for concurrent use.
 type Heartbeat struct {
 	cfg     Config
-	session uint64
 	signer  *signer
 	refused *prometheus.CounterVec
 
@@ -116,6 +116,7 @@ type Heartbeat struct {
 	hearing  hearing
 	reported Membership
 	paused   bool
+	session  uint64
 	sent     uint64 // number of the last message
 	guards   map[string]*replayGuard
 
@@ -126,15 +127,20 @@ type Heartbeat struct {
 
 // New makes a Heartbeat. It sends nothing before Run.
 func New(cfg Config) *Heartbeat {
-	var session [8]byte
-	rand.Read(session[:]) // never fails
 	return &Heartbeat{
-		cfg: cfg, session: binary.BigEndian.Uint64(session[:]), signer: newSigner(cfg.Key),
-		guards: map[string]*replayGuard{}, now: time.Now, sent: firstNumber, heardLinks: map[string]linkReport{},
+		cfg: cfg, session: newSession(), signer: newSigner(cfg.Key),
+		guards: map[string]*replayGuard{}, now: time.Now, heardLinks: map[string]linkReport{},
+		sent: firstNumber | electionBit,
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "minato_heartbeats_refused_total",
 			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, or as stale (a few after each start)."},
 			[]string{"reason"}),
 	}
+}
+
+func newSession() uint64 {
+	var session [8]byte
+	rand.Read(session[:]) // never fails
+	return binary.BigEndian.Uint64(session[:])
 }
 
 // Describe and Collect make a Heartbeat a prometheus.Collector.
@@ -220,7 +226,7 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	}
 	now := h.hearing.judge(h.now(), to)
 	h.addLinks(now.Peers)
-	h.addSpreads(now.Peers)
+	h.addAbilities(now.Peers)
 	changed := !slices.Equal(now.Peers, h.reported.Peers) || now.Connected != h.reported.Connected ||
 		now.Doubtful != h.reported.Doubtful
 	h.reported = now

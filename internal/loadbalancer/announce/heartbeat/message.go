@@ -30,6 +30,7 @@ const (
 	maxMessage  = header + maxName + 1 + maxLinks + sha256.Size
 	firstNumber = 1 << 63 // agents that know only version 2 count from 0
 	spreadsBit  = 1 << 62 // of the number; see model.Peer.Spreads
+	electionBit = 1 << 61 // of the number; see model.Peer.ElectionV2
 )
 
 // readsLinks reports whether the sender of the message with a number understands version 3.

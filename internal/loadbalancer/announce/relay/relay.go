@@ -1,41 +1,50 @@
 //go:build linux
 
-// Package relay keeps clients connected when a load balancer address moves from one living node to another.
+// Package relay keeps clients connected when a load balancer address moves away from a node that still forwards.
 //
-// Once the address has moved, the new node gets all packets, also those of TCP connections that the old node has
+// Once the address has moved, the new node gets all packets, also those of TCP connections that an earlier node has
 // translated. The new node does not know these connections, and its endpoints would reset them. So it relays their
-// packets to the old node:
+// packets along the earlier announcers, until one of them knows the connection:
 //
-//	client ──► new node ──► old node ──► endpoint
-//	   ▲                        │
-//	   └────────────────────────┘  replies
+//	client ──► announcer ──► last announcer ──► the one before ──► endpoint
+//	   ▲                                              │
+//	   └──────────────────────────────────────────────┘  replies
 //
-// A packet belongs to such a connection if it does not open one (no SYN) and conntrack does not know it. Relaying ends
-// when the address moves again or the old node is gone. Then an endpoint resets the connection, and the client can open
-// another.
+// A packet is relayed if it does not open a connection (no SYN) and conntrack does not know it. If no node knows it, it
+// returns to the announcer, whose endpoint resets the connection. For some seconds after a change, it is dropped
+// instead, because nodes that disagree about the order may have skipped one. TCP then sends it again.
+//
+// A node without heartbeats may only have a stalled agent, so it gets packets for model.StallGrace. The kernel ends
+// that time, because the agent of this node may stall too.
 //
 // Until a client has learned that the address has moved, the old node gets its packets. If the old node has no endpoint
 // for them, it relays UDP datagrams that belong to no flow to the new node. TCP clients need no help, because they send
 // again.
 //
-// While two nodes do not agree about a move, each could relay to the other. The kernel lowers the TTL of every packet
-// that it relays, and the rules pass over packets whose TTL has run out.
-//
 // A Relay is an apply.Publisher. It has a table of its own, because its rules change with the addresses, and the rules
 // of the dataplane never change. It does not cover SCTP.
+//
+//	relay.go    follows the snapshots
+//	history.go  remembers the announcers, and orders them
+//	table.go    changes the elements
+//	rules.go    has the static rules
 package relay
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
+	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/lan"
+	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
@@ -46,24 +55,31 @@ type Config struct {
 	Node  string
 	Netns netns.NS
 	Addr  netip.Addr // the node's own address. Only packets from the link that has it are relayed, and not those of pods
+	Path  *pass.Path
+	Warn  func(services []model.ServiceName, text string) // records an Event; it must not block
 	Log   *slog.Logger
 }
 
-// Relay relays packets on one node. Its methods are called by one goroutine.
+// Relay relays packets on one node. Its methods may be called from any goroutine.
 type Relay struct {
-	cfg       Config
-	conn      *nfnl.Conn
+	cfg Config
+	now func() time.Time
+
+	mu        sync.Mutex
+	tables    *tables
 	plan      *announce.Plan
-	before    map[netip.Addr]string // the node that announced an address before it moved to this node or away from it
-	hops      map[netip.Addr]hop
-	changed   bool               // hops are not yet what the kernel has
-	inherited map[netip.Addr]hop // what the kernel had when this process began; nil after the first snapshot
+	moved     map[netip.Addr]*address
+	silence   silence
+	obstacle  string // of the Path, as of the last snapshot
+	inherited bool   // the tables are still those of the last process
 }
 
-// hop is where packets for a load balancer address are relayed to.
-type hop struct {
-	node netip.Addr
-	here bool // this node announces the address
+// address is a load balancer address that has moved.
+type address struct {
+	history history
+	order   []string         // see history.order
+	settled time.Time        // when all nodes should have that order
+	ports   []netip.AddrPort // of TCP; nil unless this node takes part
 }
 
 // New makes a Relay. It goes on with what an earlier process has left in the kernel.
@@ -72,27 +88,38 @@ func New(cfg Config) (*Relay, error) {
 	if err != nil {
 		return nil, err
 	}
-	inherited := read(conn)
-	return &Relay{cfg: cfg, conn: conn, plan: &announce.Plan{}, before: map[netip.Addr]string{},
-		hops:    map[netip.Addr]hop{},
-		changed: len(inherited) > 0, inherited: inherited}, nil
+
+	r := &Relay{
+		cfg:       cfg,
+		now:       time.Now,
+		tables:    newTables(conn),
+		plan:      &announce.Plan{},
+		moved:     map[netip.Addr]*address{},
+		inherited: true,
+	}
+	cfg.Path.AddUser(r.ports)
+	return r, nil
 }
 
 // Close leaves the rules in the kernel, so that connections go on.
-func (r *Relay) Close() error { return r.conn.Close() }
+func (r *Relay) Close() error { return r.tables.conn.Close() }
 
 // Remove removes the rules that any Relay has left.
-func Remove(ns netns.NS) error {
-	conn, err := nfnl.Open(ns)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return conn.Commit(replaceTables("", nil))
+func Remove(ns netns.NS, commit func(*nfnl.Batch) error) error {
+	return nfnl.RemoveTables(ns, tableName, commit)
 }
 
 // Name is the component's name on the status board.
 func (r *Relay) Name() string { return "relay" }
+
+func (r *Relay) ports() (all []netip.AddrPort) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, a := range r.moved {
+		all = append(all, a.ports...)
+	}
+	return all
+}
 
 // Withdraw changes what is relayed before the dataplane loses an endpoint, and before anybody announces an address. It
 // never fails: without it, connections end when their address moves, and that is no reason to hold back anything else.
@@ -100,83 +127,12 @@ func (r *Relay) Withdraw(_ context.Context, next *model.Snapshot) error {
 	if next.LoadBalancing == nil {
 		return nil // nobody may announce anything yet
 	}
-	plan := r.plan.Next(next)
-	plan.Diff(r.plan, func(a netip.Addr, before, now *announce.Announcement) { r.move(next, a, before, now) })
-	if plan.NodesChanged() { // the other node may be gone, or this one may forward connections itself now
-		for a := range r.before {
-			r.move(next, a, nil, plan.Of(a))
-		}
-	}
-	r.plan, r.inherited = plan, nil // last, so that the next call repeats the work after a panic
-	if !r.changed {
-		return nil
-	}
-	const consequence = "clients may lose connections, because a load balancer address has moved"
-	switch err := r.commit(); {
-	case errors.Is(err, unix.ENOENT): // another attempt would run modprobe again, and delay every change of a Service
-		r.cfg.Log.Warn(consequence+" and the kernel lacks the module nft_dup_ipv4 or nft_dup_ipv6", "error", err)
-	case err != nil:
-		r.cfg.Log.Warn(consequence, "error", err)
-		return nil
-	}
-	r.changed = false
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.follow(next)
+	r.commit()
 	return nil
-}
-
-// move decides where packets for an address are relayed to, after its announcement may have changed.
-func (r *Relay) move(next *model.Snapshot, addr netip.Addr, old, now *announce.Announcement) {
-	if h, ok := r.inherited[addr]; ok {
-		if r.before[addr] = r.cfg.Node; h.here {
-			r.before[addr] = nameOf(next, h.node)
-		}
-	}
-	if now == nil || now.Node == "" {
-		delete(r.before, addr)
-	} else if old != nil && old.Node != "" && old.Node != now.Node && (old.Node == r.cfg.Node || now.Node == r.cfg.Node) {
-		r.before[addr] = old.Node
-	}
-	h, relayed := r.hop(next, addr, now)
-	if had, was := r.hops[addr]; had == h && was == relayed {
-		return
-	}
-	if r.changed = true; relayed {
-		r.hops[addr] = h
-	} else {
-		delete(r.hops, addr)
-	}
-}
-
-// hop returns the node to which packets for an address are relayed. ok is false if they are not relayed.
-func (r *Relay) hop(next *model.Snapshot, addr netip.Addr, now *announce.Announcement) (h hop, ok bool) {
-	to, moved := r.before[addr]
-	if !moved {
-		return h, false
-	}
-	if now.Able(r.cfg.Node) {
-		return h, false // the other node may have its first endpoint only now
-	}
-	if h.here = now.Node == r.cfg.Node; !h.here {
-		to = now.Node
-	}
-	n := next.NodeNamed(to)
-	if n == nil || !alive(next, to) {
-		return hop{}, false
-	}
-	h.node = n.Addr(addr.Is6())
-	return h, true
-}
-
-func (r *Relay) commit() error {
-	return r.cfg.Netns.Do(func() error {
-		link, err := lan.LinkOf(r.cfg.Addr)
-		if errors.Is(err, lan.ErrNoLink) { // as behind NAT; no packet can be relayed, and another attempt would not help
-			return r.conn.Commit(replaceTables("", nil))
-		}
-		if err != nil {
-			return err
-		}
-		return r.conn.Commit(replaceTables(link.Name, r.hops))
-	})
 }
 
 // Publish does nothing, because Withdraw has done everything.
@@ -184,17 +140,173 @@ func (r *Relay) Publish(context.Context, *model.Snapshot, func(model.ServiceName
 	return nil
 }
 
-// nameOf is the name of the node that has an address, empty when none does.
-func nameOf(s *model.Snapshot, addr netip.Addr) string {
-	if n := s.LocalNode(addr); n != nil {
-		return n.Name
+// follow plans the addresses that a snapshot concerns.
+func (r *Relay) follow(next *model.Snapshot) {
+	if r.inherited {
+		r.inherit(next)
 	}
-	return ""
+
+	plan, obstacle := r.plan.Next(next), r.cfg.Path.Obstacle()
+	changed := map[netip.Addr]bool{}
+	plan.Diff(r.plan, func(addr netip.Addr, old, now *announce.Announcement) {
+		if r.moved[addr] == nil && old != nil && now != nil && old.Node != "" && old.Node != now.Node {
+			r.moved[addr] = &address{history: history{old.Node}}
+		}
+		if r.moved[addr] != nil {
+			changed[addr] = true
+		}
+	})
+
+	var gone []string
+	if plan.NodesChanged() || obstacle != r.obstacle {
+		r.silence, gone = r.silence.next(next, r.cfg.Node, r.now())
+		for addr := range r.moved {
+			changed[addr] = true
+		}
+	}
+
+	r.obstacle = obstacle
+	for addr := range changed {
+		r.update(next, addr, plan.Of(addr), gone)
+	}
+	r.plan, r.inherited = plan, false // last, so that the next call repeats the work after a panic
 }
 
-// alive reports whether the node forwards connections. It does so without its agent, too.
-func alive(s *model.Snapshot, node string) bool {
-	return !slices.ContainsFunc(s.Peers, func(p model.Peer) bool {
-		return p.NodeName == node && (p.State == model.PeerCutOff || p.State == model.PeerSilent)
+// inherit takes the histories from the elements of the last process.
+func (r *Relay) inherit(s *model.Snapshot) {
+	names := map[netip.Addr]string{}
+	if len(r.tables.have) > 0 {
+		for n := range s.Nodes() {
+			for _, addr := range n.Addrs {
+				names[addr] = n.Name
+			}
+		}
+	}
+
+	for addr, elements := range r.tables.have {
+		r.moved[addr] = &address{history: historyOf(elements, r.cfg.Node, names)}
+	}
+}
+
+// update plans one address that has moved. planned is nil if no Service has it any more. gone has the nodes that have
+// been silent for too long to have connections.
+func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Announcement, gone []string) {
+	if planned == nil {
+		delete(r.moved, addr)
+		r.tables.set(addr, nil)
+		return
+	}
+
+	a := r.moved[addr]
+	a.history = slices.DeleteFunc(a.history, func(node string) bool {
+		n := s.NodeNamed(node)
+		return n == nil || !n.Addr(addr.Is6()).IsValid() || slices.Contains(gone, node)
 	})
+	if planned.Node != "" {
+		a.history = a.history.with(planned.Node)
+	}
+
+	a.ports = nil
+	if len(a.history) < 2 {
+		r.tables.set(addr, nil)
+		return
+	}
+
+	// Any node may be the next announcer, so all of them store the history for their next process.
+	var stored []element
+	for i, node := range a.history {
+		stored = append(stored, element{set: setAnnouncers, number: uint16(i), node: s.NodeNamed(node).Addr(addr.Is6())})
+	}
+	if !slices.Contains(a.history, r.cfg.Node) {
+		r.tables.set(addr, stored)
+		return
+	}
+
+	for _, f := range planned.Frontends() {
+		if f.Protocol == model.TCP {
+			a.ports = append(a.ports, f.Addr)
+		}
+	}
+	r.cfg.Path.Need()
+
+	if order := a.history.order(s.Peers, r.silence); !slices.Equal(order, a.order) {
+		a.order, a.settled = order, r.now().Add(r.silence.settleTime(order))
+	}
+	if r.obstacle == "" {
+		r.tables.set(addr, append(stored, r.elements(s, planned, a)...))
+		return
+	}
+	r.tables.set(addr, stored)
+	if planned.Node == r.cfg.Node {
+		r.cfg.Warn(planned.Services, fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node,
+			r.obstacle))
+	}
+}
+
+// elements returns this node's part of the way along the announcers of an address.
+func (r *Relay) elements(s *model.Snapshot, planned *announce.Announcement, a *address) []element {
+	addrOf := func(node string) netip.Addr { return s.NodeNamed(node).Addr(planned.Addr.Is6()) }
+
+	all := []element{{set: setMoved}, {set: setUnsettled, until: a.settled}}
+	announcer, later := a.order[0], a.order[slices.Index(a.order, r.cfg.Node)+1:]
+	_, announcerIsSilent := r.silence[announcer]
+	if planned.Node == announcer && announcer != r.cfg.Node && !announcerIsSilent && !planned.Able(r.cfg.Node) {
+		all = append(all, element{set: setNow, node: addrOf(announcer)})
+	}
+
+	if len(later) > 0 {
+		next := later[0]
+		silentSince, silent := r.silence[next]
+		switch {
+		case silent:
+			all = append(all, stalled(planned, addrOf(next), silentSince)...)
+		case len(later) == 1 && stateOf(s.Peers, next) == model.PeerStopped:
+			// Without an agent, its rules do not know of the move, and would send the packet around in a circle.
+			return append(all, element{set: setLast, node: addrOf(next)})
+		default:
+			return append(all, element{set: setBefore, node: addrOf(next)})
+		}
+	}
+
+	if announcer != r.cfg.Node {
+		all = append(all, element{set: setLast, node: addrOf(announcer)})
+	}
+	return all
+}
+
+// stalled returns an element for each TCP port, because the Services of an address may have different drain timeouts.
+func stalled(planned *announce.Announcement, node netip.Addr, since time.Time) (all []element) {
+	for s, f := range planned.Frontends() {
+		if f.Protocol == model.TCP {
+			all = append(all, element{set: setStalled, number: f.Addr.Port(), node: node, until: since.Add(s.StallGrace())})
+		}
+	}
+	return all
+}
+
+func (r *Relay) commit() {
+	if len(r.tables.changes) == 0 {
+		return
+	}
+
+	err := r.cfg.Netns.Do(func() error {
+		link, err := lan.LinkOf(r.cfg.Addr)
+		if errors.Is(err, lan.ErrNoLink) { // as behind NAT; no packet can be relayed, and another attempt would not help
+			r.tables.discard()
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return r.tables.commit(link.Name, r.now())
+	})
+
+	const consequence = "clients may lose connections, because a load balancer address has moved"
+	switch {
+	case errors.Is(err, unix.ENOENT): // another attempt would run modprobe again, and delay every change of a Service
+		r.cfg.Log.Warn(consequence+" and the kernel lacks the module nft_dup_ipv4 or nft_dup_ipv6", "error", err)
+		r.tables.discard()
+	case err != nil:
+		r.cfg.Log.Warn(consequence, "error", err)
+	}
 }

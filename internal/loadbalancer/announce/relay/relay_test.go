@@ -9,10 +9,12 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/model"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
@@ -119,6 +121,13 @@ func (l link) relay(t *testing.T) *Relay {
 func (l link) relayOn(t *testing.T, node Config) *Relay {
 	t.Helper()
 	node.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
+	path, err := pass.New(pass.Config{Node: model.Node{Netns: node.Netns.Path()}, Log: node.Log})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { path.Close() })
+
+	node.Path = path
 	r, err := New(node)
 	if err != nil {
 		t.Fatal(err)
@@ -208,19 +217,55 @@ func TestADatagramArrivesAlthoughTwoNodesRelayItToEachOther(t *testing.T) {
 	}
 }
 
-func TestNothingIsRelayedToANodeThatIsGone(t *testing.T) {
+// relays returns the sets through which the kernel sends packets to another node.
+func relays(r *Relay) (sets []string) {
+	for _, elements := range newTables(r.tables.conn).have {
+		for _, e := range elements {
+			if hasNode(e.set) && e.set != setAnnouncers {
+				sets = append(sets, e.set)
+			}
+		}
+	}
+	return sets
+}
+
+func TestASilentNodeGetsPacketsOnlyForTheGracePeriod(t *testing.T) {
 	l := newLink(t, "192.0.2.200")
-	for _, now := range []string{"node2", "node1"} { // to the old node, to the new one
-		r := l.relay(t)
-		apply(t, r, l.announcedBy(map[string]string{"node1": "node2", "node2": "node1"}[now], model.PeerFit))
-		apply(t, r, l.announcedBy(now, model.PeerFit))
-		if len(read(r.conn)) != 1 {
-			t.Errorf("announced by %s: relays %v", now, r.hops)
+	r, now := l.relay(t), time.Now()
+	r.now = func() time.Time { return now }
+	apply(t, r, l.announcedBy("node1", model.PeerFit))
+
+	for _, step := range []struct {
+		after time.Duration
+		node1 model.PeerState
+		want  string
+	}{
+		{0, model.PeerSilent, "[stalled]"},
+		{9 * time.Second, model.PeerNew, "[before]"},
+		{0, model.PeerCutOff, "[stalled]"},
+		{10 * time.Second, model.PeerSilent, "[]"},
+		{0, model.PeerNew, "[]"}, // it may have rebooted
+	} {
+		now = now.Add(step.after)
+		apply(t, r, l.announcedBy("node2", step.node1))
+		if got := fmt.Sprint(relays(r)); got != step.want {
+			t.Errorf("%+v: relays by %s", step, got)
 		}
-		apply(t, r, l.announcedBy(now, model.PeerSilent))
-		if left := read(r.conn); len(left) > 0 {
-			t.Errorf("announced by %s: relays to a dead node: %v", now, left)
-		}
+	}
+}
+
+func TestNoDatagramIsRelayedToASilentNode(t *testing.T) {
+	l := newLink(t, "192.0.2.200")
+	r := l.relay(t)
+	apply(t, r, l.announcedBy("node2", model.PeerFit))
+	apply(t, r, l.announcedBy("node1", model.PeerFit))
+	if got := relays(r); !slices.Contains(got, setNow) {
+		t.Errorf("relays by %v", got)
+	}
+
+	apply(t, r, l.announcedBy("node1", model.PeerSilent))
+	if got := relays(r); slices.Contains(got, setNow) {
+		t.Errorf("relays to a dead node by %v", got)
 	}
 }
 
@@ -229,8 +274,8 @@ func TestANodeWhoseAgentIsGoneKeepsItsConnections(t *testing.T) {
 	r := l.relay(t)
 	apply(t, r, l.announcedBy("node1", model.PeerFit))
 	apply(t, r, l.announcedBy("node2", model.PeerStopped))
-	if len(read(r.conn)) != 1 {
-		t.Errorf("relays %v", r.hops)
+	if got := relays(r); !slices.Equal(got, []string{setLast}) {
+		t.Errorf("relays by %v", got)
 	}
 }
 
@@ -241,7 +286,35 @@ func TestNothingIsRelayedToADeletedNode(t *testing.T) {
 	apply(t, r, l.announcedBy("node1", model.PeerFit))
 	apply(t, r, moved)
 	apply(t, r, moved.With(func(e *model.Edit) { e.DeleteNode("node1") }))
-	if left := read(r.conn); len(left) > 0 {
-		t.Errorf("relays to %v", left)
+	if tables := netnstest.Run(t, l.node2, "nft", "list", "tables"); tables != "" {
+		t.Errorf("the node has %s", tables)
 	}
+}
+
+// tableOfC9e19091 is what that release leaves on node2 after the address has come from node1, without its rules.
+const tableOfC9e19091 = `table ip minato-relay {
+	map before { type ipv4_addr : ipv4_addr; elements = { 192.0.2.200 : 192.0.2.11 }; }
+	map now { type ipv4_addr : ipv4_addr; }
+	chain prerouting { type filter hook prerouting priority mangle; }
+}`
+
+func TestTheTableOfTheLastReleaseIsAdoptedAndAFlushedOneRestored(t *testing.T) {
+	l := newLink(t, "192.0.2.200")
+	l.echo(t)
+	l.to(t, l.node1)
+	c, err := l.client.DialContext(t.Context(), "tcp", "192.0.2.200:80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	l.to(t, l.node2)
+
+	netnstest.Run(t, l.node2, "nft", tableOfC9e19091)
+	r := l.relay(t)
+	apply(t, r, l.announcedBy("node2", model.PeerFit))
+	ask(t, c, "after the upgrade")
+
+	netnstest.Run(t, l.node2, "nft", "flush ruleset")
+	apply(t, r, l.announcedBy("node2", model.PeerStopped))
+	ask(t, c, "after the next change")
 }

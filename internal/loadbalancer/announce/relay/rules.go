@@ -3,93 +3,126 @@
 package relay
 
 import (
-	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
 
+	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/sys/nfnl"
 )
 
+const tableName = "minato-relay"
+
+// All keys begin with a load balancer address, and all sets but the first two lead to a node.
 const (
-	table = "minato-relay"
-	chain = "prerouting"
-	// These maps lead from a load balancer address to a node: to the one that had the address before it moved here, and
-	// to the one that has it now, after it has moved away.
-	setBefore, setNow = "before", "now"
+	setMoved      = "moved"
+	setUnsettled  = "unsettled"  // the order has just changed, so nodes may disagree; the elements expire
+	setBefore     = "before"     // the next node to ask for a connection
+	setStalled    = "stalled"    // address . port: the same, for a silent node; the elements expire
+	setLast       = "last"       // the node that resets a connection if it does not know it either
+	setNow        = "now"        // the announcer, for UDP datagrams that this node cannot serve
+	setAnnouncers = "announcers" // address . index: the history, for the next process; no rule reads it
 )
 
-type family struct {
-	id nfnl.Family
-	nfnl.Header
+func allSets() []string {
+	return []string{setMoved, setUnsettled, setBefore, setStalled, setLast, setNow, setAnnouncers}
 }
 
-var families = []family{{nfnl.IPv4, nfnl.IPv4.Header()}, {nfnl.IPv6, nfnl.IPv6.Header()}}
+func hasNumber(set string) bool { return set == setStalled || set == setAnnouncers }
+func hasNode(set string) bool   { return set != setMoved && set != setUnsettled }
+func expires(set string) bool   { return set == setStalled || set == setUnsettled }
 
-// read returns the hops that the kernel has.
-func read(conn *nfnl.Conn) map[netip.Addr]hop {
-	all := map[netip.Addr]hop{}
-	for _, f := range families {
-		for _, set := range []string{setBefore, setNow} {
-			_ = conn.Elements(f.id, table, set, func() {}, func(e nfnl.Element) { // an error means that there is no table
-				addr, _ := netip.AddrFromSlice(e.Key)
-				node, _ := netip.AddrFromSlice(e.Data)
-				all[addr] = hop{node, set == setBefore}
-			})
+// A relayed packet has a TTL of the form 1001 DHHH; see pass.Mark. Agents of all releases must agree on this form.
+const (
+	doubted  = 0b1000 // some node may have the connection although none was found, so it is not reset
+	hopsMask = 0b0111
+	entering = hopsMask // H at the node that got the packet from the client
+	walking  = 0b0100   // the bit of H that is set while further nodes may be asked
+	lastHop  = 0b0010   // H for the hop to the last node; it arrives without this bit
+)
+
+// install writes the table of a family and its rules. If the table exists, it keeps its elements.
+func install(b *nfnl.Batch, f nfnl.Family, link string) {
+	h := f.Header()
+	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: "packets for load balancer addresses that have moved"})
+	for _, name := range allSets() {
+		set := nfnl.Set{Family: f, Table: tableName, Name: name, KeyType: h.AddrType, KeyLen: h.AddrLen}
+		if hasNumber(name) {
+			set.KeyType, set.KeyLen = nfnl.Concat(h.AddrType, nfnl.TypePort), h.AddrLen+4
 		}
+		if hasNode(name) {
+			set.Flags, set.DataType, set.DataLen = nfnl.Map, h.AddrType, h.AddrLen
+		}
+		if expires(name) {
+			set.Flags |= nfnl.Timeout
+		}
+		b.AddSet(set)
 	}
+
+	for _, c := range []nfnl.Chain{
+		{Name: "prerouting", Type: "filter", Hook: nfnl.Prerouting, Priority: nfnl.PriorityMangle},
+		{Name: "segments"},
+		{Name: "datagrams"},
+	} {
+		c.Family, c.Table = f, tableName
+		b.AddChain(c)
+		b.FlushChain(f, tableName, c.Name)
+	}
+	for _, r := range rules(f, link) {
+		b.AddRule(r)
+	}
+}
+
+// rules returns the rules of a family. A packet that they accept is translated like a new connection.
+func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
+	h, ttl := f.Header(), pass.TTL{Header: f.Header()}
+	key, node := nfnl.R(0), nfnl.R(10)
+	add := func(chain, comment string, parts ...[]nfnl.Expr) {
+		all = append(all, nfnl.Rule{Family: f, Table: tableName, Chain: chain, Comment: comment,
+			Exprs: slices.Concat(parts...)})
+	}
+
+	drop := []nfnl.Expr{nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop})}
+	send := append([]nfnl.Expr{nfnl.Duplicate(node)}, drop...)
+	lookUp := func(set string) []nfnl.Expr {
+		exprs := []nfnl.Expr{h.LoadDestination(key)}
+		if hasNumber(set) {
+			exprs = append(exprs, nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(h.Words)))
+		}
+		if !hasNode(set) {
+			return append(exprs, nfnl.Lookup(set, key))
+		}
+		return append(exprs, nfnl.LookupMap(set, key, node))
+	}
+
+	state := nfnl.Ct(nfnl.CtState, key)
+	unknown := nfnl.HasBits(state, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
+	enter := func(inSet []nfnl.Expr, chain string) []nfnl.Expr {
+		fromLink := []nfnl.Expr{nfnl.Meta(nfnl.MetaIIFName, key), nfnl.Cmp(nfnl.Equal, key, nfnl.InterfaceName(link))}
+		return slices.Concat(fromLink, inSet, []nfnl.Expr{nfnl.Decide(nfnl.Verdict{Code: nfnl.Goto, Chain: chain})})
+	}
+	add("prerouting", "unknown to conntrack, and not handled by direct server return", unknown,
+		nfnl.IsProtocol(unix.IPPROTO_TCP), nfnl.HasTCPFlags(nfnl.SYN, nfnl.Equal), ttl.Lacks(pass.Direct()),
+		enter(lookUp(setMoved), "segments"))
+	add("prerouting", "unknown to conntrack", unknown, nfnl.IsProtocol(unix.IPPROTO_UDP),
+		enter(lookUp(setNow), "datagrams"))
+
+	fromClient := slices.Concat(ttl.Lacks(pass.Relayed()), ttl.Set(pass.Relayed().Bits|entering))
+	mayWalk := ttl.Compare(walking, nfnl.NotEqual, 0)
+	doubt := ttl.SetBits(doubted, doubted)
+
+	add("segments", "from the client", fromClient)
+	add("segments", "maybe only outside the window", nfnl.HasBits(state, nfnl.CtStateInvalid, nfnl.NotEqual), doubt)
+	add("segments", "nodes may disagree", lookUp(setUnsettled), doubt)
+	add("segments", "to the next node", mayWalk, lookUp(setBefore), send)
+	add("segments", "to a node that may be stalled", mayWalk, lookUp(setStalled), send)
+	add("segments", "in a circle, so the nodes disagree", ttl.Compare(walking|lastHop, nfnl.Equal, lastHop), doubt)
+	add("segments", "to the last node", ttl.Compare(walking|lastHop, nfnl.NotEqual, 0), lookUp(setLast),
+		ttl.SetBits(hopsMask, lastHop), send)
+	add("segments", "not found, in doubt", ttl.Compare(hopsMask, nfnl.NotEqual, entering),
+		ttl.Compare(doubted, nfnl.NotEqual, 0), drop)
+
+	add("datagrams", "from the client", fromClient)
+	add("datagrams", "to the announcer", mayWalk, lookUp(setNow), send)
 	return all
-}
-
-// replaceTables replaces everything in one transaction. A family without addresses has no table, and costs nothing.
-func replaceTables(link string, hops map[netip.Addr]hop) *nfnl.Batch {
-	b := nfnl.NewBatch()
-	for _, f := range families {
-		b.AddTable(nfnl.Table{Family: f.id, Name: table}) // so that it can be deleted
-		b.DeleteTable(f.id, table)
-		elements := map[string][]nfnl.Element{}
-		for addr, h := range hops {
-			set := setNow
-			if h.here {
-				set = setBefore
-			}
-			if nfnl.FamilyOf(addr) == f.id {
-				elements[set] = append(elements[set], nfnl.Element{Key: addr.AsSlice(), Data: h.node.AsSlice()})
-			}
-		}
-		if len(elements) > 0 {
-			f.install(b, link, elements)
-		}
-	}
-	return b
-}
-
-func (f family) install(b *nfnl.Batch, link string, elements map[string][]nfnl.Element) {
-	b.AddTable(nfnl.Table{Family: f.id, Name: table, Comment: "packets for load balancer addresses that have moved"})
-	b.AddChain(nfnl.Chain{Family: f.id, Table: table, Name: chain, Type: "filter", Hook: nfnl.Prerouting,
-		Priority: nfnl.PriorityMangle})
-	for _, set := range []string{setBefore, setNow} {
-		b.AddSet(nfnl.Set{Family: f.id, Table: table, Name: set, Flags: nfnl.Map,
-			KeyType: f.AddrType, KeyLen: f.AddrLen, DataType: f.AddrType, DataLen: f.AddrLen})
-		b.AddElements(f.id, table, set, elements[set]...)
-	}
-	b.AddRule(f.relay(link, setBefore, unix.IPPROTO_TCP, nfnl.HasTCPFlags(nfnl.SYN, nfnl.Equal)...))
-	b.AddRule(f.relay(link, setNow, unix.IPPROTO_UDP))
-}
-
-// relay sends packets from the link that belong to no known connection to the node that the map has for their address.
-func (f family) relay(link, set string, protocol byte, match ...nfnl.Expr) nfnl.Rule {
-	key, node := nfnl.R(0), nfnl.R(f.Words)
-	unknown := []nfnl.Expr{
-		nfnl.Ct(nfnl.CtState, key),
-		nfnl.Bitwise(key, key, nfnl.Number(nfnl.CtStateEstablished|nfnl.CtStateRelated), nfnl.Number(0)),
-		nfnl.Cmp(nfnl.Equal, key, nfnl.Number(0)),
-		nfnl.Meta(nfnl.MetaIIFName, key), nfnl.Cmp(nfnl.Equal, key, nfnl.InterfaceName(link)),
-	}
-	match = append(nfnl.IsProtocol(protocol), match...)
-	return nfnl.Rule{Family: f.id, Table: table, Chain: chain, Exprs: slices.Concat(unknown, match, []nfnl.Expr{
-		f.LoadDestination(key), nfnl.LookupMap(set, key, node),
-		f.LoadTTL(key), nfnl.Cmp(nfnl.NotEqual, key, []byte{0}),
-		nfnl.Counter(), nfnl.Duplicate(node), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop}),
-	})}
 }

@@ -1,0 +1,117 @@
+//go:build linux
+
+package pass
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/loadbalancer/announce/lan"
+	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
+)
+
+// A probe is a SYN to a load balancer address that never leaves the node. The first chain of the hook OUTPUT makes it
+// untracked like a copy, and the last one counts and drops it. So it is counted only if the firewalls in between accept
+// it, whatever program has written them.
+const (
+	probePriority = 0x6d696e61 // tells probes from other packets; CNI plugins use the bits of the packet mark
+	setAccepted   = "accepted" // its only element has the counter
+)
+
+// acceptedKey is the key of that element.
+func acceptedKey() []byte { return nfnl.Number(probePriority) }
+
+// probeFirewall returns an obstacle if a firewall drops the copies of packets for a port.
+func (p *Path) probeFirewall(link lan.Link, to netip.AddrPort) (obstacle string, err error) {
+	f := nfnl.FamilyOf(to.Addr())
+	if err := p.ensureProbeTable(f); err != nil {
+		return "", err
+	}
+
+	before, err := p.acceptedProbes(f)
+	if err != nil {
+		return "", err
+	}
+	err = p.netns.Do(func() error { return sendProbe(link.Name, to) })
+	if errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EADDRNOTAVAIL) {
+		return "", nil // unlike a copy, the probe needs a route and a source address
+	}
+	if err != nil {
+		return "", err
+	}
+	after, err := p.acceptedProbes(f)
+	if err != nil || after != before {
+		return "", err
+	}
+
+	iptables := "iptables"
+	if f == nfnl.IPv6 {
+		iptables = "ip6tables"
+	}
+	return fmt.Sprintf("its firewall drops untracked packets in the chain OUTPUT; accept them, as with "+
+		"`%s -I OUTPUT -o %s -m conntrack --ctstate UNTRACKED -j ACCEPT`", iptables, link.Name), nil
+}
+
+func (p *Path) ensureProbeTable(f nfnl.Family) error {
+	r := nfnl.R(0)
+	onProbe := func(chain string, then ...nfnl.Expr) nfnl.Rule {
+		isProbe := []nfnl.Expr{nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.Equal, r, nfnl.Number(probePriority))}
+		return nfnl.Rule{Family: f, Table: tableName, Chain: chain, Exprs: append(isProbe, then...)}
+	}
+	rules := []nfnl.Rule{
+		onProbe("first", nfnl.NoTrack()),
+		onProbe("last", nfnl.Lookup(setAccepted, r), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop})),
+	}
+
+	return p.ensureTable(f, "probes of the firewall, for packets that are passed on", rules, func(b *nfnl.Batch) {
+		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: setAccepted, KeyType: nfnl.TypeMark, KeyLen: 4})
+		b.AddElements(f, tableName, setAccepted, nfnl.Element{Key: acceptedKey(), Counted: true})
+
+		chain := nfnl.Chain{Family: f, Table: tableName, Type: "filter", Hook: nfnl.Output}
+		chain.Name, chain.Priority = "first", nfnl.PriorityRaw-1
+		b.AddChain(chain)
+		chain.Name, chain.Priority = "last", math.MaxInt32-1
+		b.AddChain(chain)
+	})
+}
+
+func (p *Path) acceptedProbes(f nfnl.Family) (uint64, error) {
+	e, found, err := p.conn.Element(f, tableName, setAccepted, acceptedKey())
+	if err == nil && !found {
+		err = fmt.Errorf("the set %s of table %s %s is empty", setAccepted, f, tableName)
+	}
+	return e.Packets, err
+}
+
+// sendProbe sends one SYN in the namespace of the calling thread. It has passed the hook when sendProbe returns.
+func sendProbe(link string, to netip.AddrPort) error {
+	family, addr := netns.Sockaddr(to)
+	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.IPPROTO_TCP)
+	if err != nil {
+		return fmt.Errorf("open a socket for a probe: %w", err)
+	}
+	defer unix.Close(fd)
+
+	level, ttl := unix.IPPROTO_IP, unix.IP_TTL
+	if to.Addr().Is6() {
+		level, ttl = unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS
+	}
+	err = errors.Join(
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, probePriority),
+		unix.SetsockoptInt(fd, level, ttl, int(Direct().Bits)),
+		unix.BindToDevice(fd, link))
+	if err != nil {
+		return fmt.Errorf("prepare the socket for a probe: %w", err)
+	}
+
+	err = unix.Connect(fd, addr)
+	if errors.Is(err, unix.EINPROGRESS) || errors.Is(err, unix.ECONNREFUSED) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,229 @@
+//go:build linux
+
+// Package pass has what the relay and direct server return share. Both pass a client's packet to another node, with
+// the statement dup of nftables, and count its hops in the TTL (ttl.go).
+//
+// Such a copy differs from a forwarded packet in two ways, and each can make the node drop it:
+//
+//   - It keeps the time at which it was received, which the queue fq takes for a departure time (queue.go).
+//   - It passes the hook OUTPUT, and conntrack does not track it (firewall.go).
+//
+// A Path cures the first, and finds out about the second. It does both only while the node passes packets on.
+package pass
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"minato/internal/loadbalancer/announce/lan"
+	"minato/internal/model"
+	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
+	"minato/internal/sys/wake"
+)
+
+const (
+	tableName = "minato-pass"
+
+	checkInterval = 5 * time.Second
+	maxProbes     = 16 // ports that are tried in one check
+)
+
+// Config is what a Path works with.
+type Config struct {
+	Node   model.Node              // its namespace and its Addrs
+	Commit func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
+	// SetSpreads tells the other nodes whether they may pass packets to this one. It is nil without heartbeats.
+	SetSpreads func(bool)
+	Report     func(obstacle string) // is called when the result of Obstacle changes; it may be nil
+	Log        *slog.Logger
+}
+
+// Path is the way on which a node's copies leave it. Its methods may be called from any goroutine.
+type Path struct {
+	cfg    Config
+	netns  netns.NS
+	conn   *nfnl.Conn
+	needed wake.Signal
+
+	checking sync.Mutex
+	users    []func() []netip.AddrPort
+
+	mu       sync.Mutex
+	joined   bool
+	obstacle string
+}
+
+// New returns a Path that has no obstacle until it is checked.
+func New(cfg Config) (*Path, error) {
+	ns := netns.At(cfg.Node.Netns)
+	conn, err := nfnl.Open(ns)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Commit == nil {
+		cfg.Commit = conn.Commit
+	}
+	return &Path{cfg: cfg, netns: ns, conn: conn, needed: wake.New()}, nil
+}
+
+// Close leaves the rules in the kernel, so that connections go on.
+func (p *Path) Close() error { return p.conn.Close() }
+
+// Remove deletes the rules that any Path has left.
+func Remove(ns netns.NS, commit func(*nfnl.Batch) error) error {
+	return nfnl.RemoveTables(ns, tableName, commit)
+}
+
+// AddUser adds a function that lists the TCP ports whose packets are passed on, or would be without an obstacle.
+func (p *Path) AddUser(ports func() []netip.AddrPort) {
+	p.checking.Lock()
+	defer p.checking.Unlock()
+	p.users = append(p.users, ports)
+}
+
+// Need makes an idle Path ask its users for their ports. It does not block.
+func (p *Path) Need() { p.needed.Notify() }
+
+// Join tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
+func (p *Path) Join() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.joined = true
+	p.tellPeers()
+}
+
+// tellPeers needs the mutex.
+func (p *Path) tellPeers() {
+	if p.cfg.SetSpreads != nil {
+		p.cfg.SetSpreads(p.joined && p.obstacle == "")
+	}
+}
+
+// Obstacle says why the node would drop the packets that it passes on, and what helps. It is empty if nothing does.
+func (p *Path) Obstacle() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.obstacle
+}
+
+func (p *Path) setObstacle(obstacle string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if obstacle == p.obstacle {
+		return
+	}
+
+	p.obstacle = obstacle
+	p.tellPeers()
+	if p.cfg.Report != nil {
+		p.cfg.Report(obstacle)
+	}
+}
+
+// Run checks the Path while it is needed, until ctx ends. Then it returns nil.
+func (p *Path) Run(ctx context.Context) error {
+	var tick <-chan time.Time
+	needed := p.needed
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick:
+		case <-needed:
+		}
+
+		tick, needed = nil, p.needed
+		if p.Check() {
+			tick, needed = time.After(checkInterval), nil
+		}
+	}
+}
+
+// Check looks for obstacles, and reports whether the Path is in use.
+func (p *Path) Check() (inUse bool) {
+	p.checking.Lock()
+	defer p.checking.Unlock()
+
+	var ports []netip.AddrPort
+	for _, user := range p.users {
+		ports = append(ports, user()...)
+	}
+	if len(ports) == 0 {
+		p.setObstacle("")
+		if err := Remove(p.netns, p.cfg.Commit); err != nil {
+			p.cfg.Log.Warn("cannot remove the nftables table "+tableName, "error", err)
+		}
+		return false
+	}
+
+	obstacle, err := p.findObstacle(ports)
+	if err != nil {
+		p.cfg.Log.Warn("cannot check whether packets can be passed to other nodes", "error", err)
+		return true
+	}
+	p.setObstacle(obstacle)
+	return true
+}
+
+func (p *Path) findObstacle(ports []netip.AddrPort) (obstacle string, err error) {
+	// Firewalls tell ports apart more often than addresses, so each port number is tried once.
+	byPort := func(a, b netip.AddrPort) int {
+		return cmp.Or(cmp.Compare(a.Port(), b.Port()), model.CompareBool(a.Addr().Is6(), b.Addr().Is6()))
+	}
+	slices.SortFunc(ports, func(a, b netip.AddrPort) int { return cmp.Or(byPort(a, b), a.Compare(b)) })
+	ports = slices.CompactFunc(ports, func(a, b netip.AddrPort) bool { return byPort(a, b) == 0 })
+	ports = ports[:min(len(ports), maxProbes)]
+
+	links, err := lan.Links(p.netns, p.cfg.Node.Addrs)
+	if err != nil {
+		return "", err
+	}
+
+	var used []lan.Link
+	for _, to := range ports {
+		own := p.cfg.Node.Addr(to.Addr().Is6())
+		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.Owns(own) })
+		if i < 0 {
+			continue // the users pass nothing on then
+		}
+		if !slices.ContainsFunc(used, func(l lan.Link) bool { return l.Owns(own) }) {
+			used = append(used, links[i])
+		}
+
+		obstacle, err := p.probeFirewall(links[i], to)
+		if obstacle != "" || err != nil {
+			return obstacle, err
+		}
+	}
+	return p.cureQueues(used)
+}
+
+// ensureTable writes a table unless the kernel has it with all its rules. stamp is the table's comment.
+func (p *Path) ensureTable(f nfnl.Family, stamp string, rules []nfnl.Rule, declare func(*nfnl.Batch)) error {
+	tables, err := p.conn.Tables(f)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == tableName && t.Comment == stamp }) {
+		have, err := p.conn.Rules(f, tableName, "")
+		if err != nil || len(have) == len(rules) {
+			return err
+		}
+	}
+
+	b := nfnl.NewBatch()
+	b.AddTable(nfnl.Table{Family: f, Name: tableName}) // so that it can be deleted
+	b.DeleteTable(f, tableName)
+	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: stamp})
+	declare(b)
+	for _, r := range rules {
+		b.AddRule(r)
+	}
+	return p.cfg.Commit(b)
+}

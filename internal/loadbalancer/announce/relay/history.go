@@ -1,0 +1,127 @@
+//go:build linux
+
+package relay
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/model"
+)
+
+// maxHistory is the number of nodes that are asked for a connection at most, with the announcer. The TTL has no room
+// for more hops.
+const maxHistory = 4
+
+// history has the nodes that have announced an address, the latest first. Every node keeps its own from the moves that
+// it sees, so a node that has rebooted lacks the older ones.
+type history []string
+
+// with returns the history after the address has come to a node.
+func (h history) with(announcer string) history {
+	earlier := slices.DeleteFunc(h, func(node string) bool { return node == announcer })
+	earlier = earlier[:min(len(earlier), maxHistory-1)]
+	return append(history{announcer}, earlier...)
+}
+
+// order returns the nodes in the order in which they are asked for a connection. Those that may have missed a move come
+// last, and a silent one at the very end, because it would hide the nodes after it if it is dead.
+func (h history) order(peers []model.Peer, silent silence) []string {
+	doubt := func(node string) int {
+		if _, isSilent := silent[node]; isSilent {
+			return 3
+		}
+		switch stateOf(peers, node) {
+		case model.PeerStopped:
+			return 2
+		case model.PeerNew, model.PeerCutOff:
+			return 1
+		}
+		return 0
+	}
+
+	order := slices.Clone(h)
+	slices.SortStableFunc(order[1:], func(a, b string) int { return cmp.Compare(doubt(a), doubt(b)) })
+	return order
+}
+
+// stateOf returns PeerFit for a node that was never heard.
+func stateOf(peers []model.Peer, node string) model.PeerState {
+	for _, p := range peers {
+		if p.NodeName == node {
+			return p.State
+		}
+	}
+	return model.PeerFit
+}
+
+// historyOf reads the elements of an address that the last process has left. names has the nodes by their addresses.
+func historyOf(elements []element, self string, names map[netip.Addr]string) history {
+	stored := make(history, maxHistory)
+	var oneMove history // all that an earlier release has stored
+	for _, e := range elements {
+		switch {
+		case e.set == setAnnouncers && e.number < maxHistory:
+			stored[e.number] = names[e.node]
+		case e.set == setBefore:
+			oneMove = history{self, names[e.node]}
+		case e.set == setNow:
+			oneMove = history{names[e.node], self}
+		}
+	}
+
+	stored = slices.DeleteFunc(stored, func(name string) bool { return name == "" })
+	if len(stored) == 0 {
+		return oneMove
+	}
+	return stored
+}
+
+// silence says since when other nodes may be dead.
+type silence map[string]time.Time
+
+// next returns the silence as of a snapshot, and the nodes that have been silent for longer than model.StallGrace. These
+// may have rebooted, even if they are heard again.
+func (old silence) next(s *model.Snapshot, self string, now time.Time) (silent silence, gone []string) {
+	for node, since := range old {
+		if now.Sub(since) >= model.StallGrace {
+			gone = append(gone, node)
+		}
+	}
+
+	silent = silence{}
+	add := func(node string) {
+		if node != self {
+			silent[node] = cmp.Or(old[node], now)
+		}
+	}
+
+	heard := map[string]bool{}
+	for _, p := range s.Peers {
+		heard[p.NodeName] = true
+		if p.State == model.PeerSilent || p.State == model.PeerCutOff {
+			add(p.NodeName)
+		}
+	}
+
+	if len(s.Peers) > 1 { // heartbeats work, so a node that is neither heard nor Ready has died before this process began
+		for n := range s.Nodes() {
+			if !n.Ready && !heard[n.Name] {
+				add(n.Name)
+			}
+		}
+	}
+	return silent, gone
+}
+
+// settleTime returns how long nodes may disagree about a new order. They all notice a silent node at about the same
+// time, and its clients should not wait longer than their drain timeout.
+func (s silence) settleTime(order []string) time.Duration {
+	if _, silent := s[order[len(order)-1]]; silent {
+		return time.Second
+	}
+	return announce.SettleTime
+}

@@ -1,0 +1,163 @@
+//go:build linux
+
+package spreading
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"minato/internal/model"
+)
+
+// plain returns the Service of web without direct server return.
+func (l *LAN) plain(pods string) *model.Service {
+	s := l.web(pods)
+	s.DirectReturn = false
+	return s
+}
+
+func (l *LAN) setState(n *Node, state model.PeerState) {
+	l.changePeer(n, func(p *model.Peer) { p.State = state })
+}
+
+func (l *LAN) unplug(n *Node) {
+	shell(l.t, l.bridge, "ip link set spread%d nomaster", n.Addrs[0].As4()[3])
+}
+
+func (c Client) open(t *testing.T, connections int) (all []*Conn) {
+	t.Helper()
+	for range connections {
+		all = append(all, c.MustDial(t))
+	}
+	return all
+}
+
+func expectAlive(t *testing.T, event string, all []*Conn) {
+	t.Helper()
+	for _, conn := range all {
+		if _, err := conn.Ask("/", 0); err != nil {
+			t.Fatalf("%s: the connection to %s has failed: %v", event, conn.Pod, err)
+		}
+	}
+}
+
+func expectReset(t *testing.T, conn *Conn) {
+	t.Helper()
+	if _, err := conn.Ask("/", 0); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("%s: %v, want a reset", conn.RemoteAddr(), err)
+	}
+}
+
+func TestConnectionsSurviveStallsOfOneAnnouncerAfterTheOther(t *testing.T) {
+	l := NewLAN(t, 3)
+	for _, c := range l.Clients {
+		var conns []*Conn
+		step := func(event string, stalled *Node) {
+			l.Set(l.plain("r r r"), stalled)
+			conns = append(conns, c.open(t, 10)...)
+			expectAlive(t, event, conns)
+		}
+		step("the start", nil)
+
+		first := l.Announcer(c.To.Addr())
+		l.setState(first, model.PeerSilent)
+		step("the first stall", first)
+		l.setState(first, model.PeerNew)
+		step("its end", nil)
+
+		second := l.Announcer(c.To.Addr())
+		l.setState(second, model.PeerSilent)
+		step("the second stall", second)
+		l.setState(first, model.PeerFit)
+		step("the move back", second)
+		l.setState(second, model.PeerFit)
+		step("the end", nil)
+	}
+}
+
+func TestConnectionsSurviveThreeMovesAndNewProcessesWhileANodeLags(t *testing.T) {
+	for lagging := range 4 {
+		t.Run(fmt.Sprint("node", lagging+1), func(t *testing.T) {
+			t.Parallel()
+			l, held := NewLAN(t, 4), Hold(t)
+			for _, pods := range []string{"r", "t r", "t t r", "t t t r", "t r t t", "r t t t"} {
+				l.Set(l.plain(pods), l.Nodes[lagging])
+				time.Sleep(700 * time.Millisecond)
+				l.Set(l.plain(pods), nil)
+				for _, c := range l.Clients {
+					held.Add(c, 10).Wait()
+				}
+				for _, n := range l.Nodes {
+					n.Restart()
+					n.Apply(l.Snapshot)
+				}
+			}
+			held.End("a pod that moves from node to node", "")
+		})
+	}
+}
+
+func TestClientsOfADeadAnnouncerAreResetAfterTheGracePeriod(t *testing.T) {
+	t.Parallel()
+	l := NewLAN(t, 2)
+	web, db := l.Clients[0], l.Clients[0]
+	db.To = netip.AddrPortFrom(db.To.Addr(), 5432)
+	impatient := l.Service("blog", "r r", db.To)
+	impatient.DirectReturn, impatient.DrainTimeout = false, new(time.Duration)
+	l.Set(impatient, nil)
+	l.Set(l.plain("r r"), nil)
+	toWeb, toDB := web.MustDial(t), db.MustDial(t)
+
+	dead, died := l.Announcer(web.To.Addr()), time.Now()
+	l.unplug(dead)
+	l.setState(dead, model.PeerSilent)
+	l.Set(l.plain("r r"), dead)
+	web.MustDial(t)
+
+	// With a drain timeout of 0s, the first packet is answered.
+	before := l.sent()
+	expectReset(t, toDB)
+	if packets := l.sent() - before; packets > 3 {
+		t.Errorf("the client of a Service with a drain timeout has sent %d packets", packets)
+	}
+
+	expectReset(t, toWeb)
+	if after := time.Since(died); after < model.StallGrace {
+		t.Errorf("the reset has come after %s", after)
+	}
+}
+
+func TestAConnectionThatNoNodeKnowsIsReset(t *testing.T) {
+	t.Parallel()
+	for _, direct := range []bool{false, true} {
+		l := NewLAN(t, 3)
+		set := func(pods string) {
+			s := l.web(pods)
+			s.DirectReturn = direct
+			l.Set(s, nil)
+		}
+		set("r")
+		conns := []*Conn{l.Clients[0].MustDial(t), l.Clients[1].MustDial(t)}
+
+		set("- r")
+		set("- - r")
+		l.Nodes[0].forgetConnections()
+		if direct {
+			l.settle()
+		}
+		for _, conn := range conns {
+			expectReset(t, conn)
+		}
+	}
+}
+
+// forgetConnections is what happens after the pod has closed them while their clients were offline.
+func (n *Node) forgetConnections() {
+	n.must(n.NS.Do(func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) }))
+}
