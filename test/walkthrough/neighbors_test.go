@@ -28,7 +28,10 @@ spec:
       containers:
       - name: nginx
         image: nginx:1.12
-        command: [sh, -c, "echo 'server { listen 80; return 200 TENANT; }' >/etc/nginx/conf.d/default.conf; nginx; exec sleep infinity"]
+        command:
+        - sh
+        - -c
+        - echo 'server { listen 80; return 200 TENANT; }' >/etc/nginx/conf.d/default.conf; nginx; exec sleep infinity
         readinessProbe: {tcpSocket: {port: 80}, periodSeconds: 1, timeoutSeconds: 10}
 `
 
@@ -50,7 +53,9 @@ func startTenants(t *testing.T) tenants {
 	return w
 }
 
-func (w tenants) apply(manifest string) { w.Kubectl(w.t, "apply", "-f", manifestWriter(w.t)(manifest)) }
+func (w tenants) apply(manifest string) {
+	w.Kubectl(w.t, "apply", "-f", manifestWriter(w.t)("---\n"+manifest)) // kubectl takes a leading brace for JSON
+}
 
 func (w tenants) service(namespace, name, annotations, spec string) {
 	w.apply(fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {namespace: %s, name: %s, annotations: {%s}}, "+
@@ -139,7 +144,7 @@ func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
 	w.Kubectl(t, "annotate", "--namespace=shop", "service/web", "metallb.io/loadBalancerIPs="+shared)
 	dark := "port 81/tcp gets no traffic at " + regexp.QuoteMeta(shared) + ", because node1 announces"
 	w.await("kubectl get events --namespace shop", "NoTraffic +service/web +"+dark)
-	w.await("explain --all", "shop/web.*"+strings.ReplaceAll(dark, " ", `\s+`))
+	w.await("explain --all --namespace shop", "shop/web.*"+strings.ReplaceAll(dark, " ", `\s+`))
 	w.await("explain "+shared+":81 --from lan", "verdict +dropped")
 	w.awaitPage("", shared+":80", "blog")
 
@@ -160,7 +165,7 @@ func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
 	w.awaitPage("", shared+":81", "shop")
 	w.awaitPage("", shared+":80", "blog")
 	w.await("explain "+shared+":80 --from lan --probe", `verdict +delivered.*node3.*node1 \(100%\)`)
-	for _, command := range []string{"explain --all", "status", "diff"} {
+	for _, command := range []string{"explain --all --namespace shop", "status", "diff"} {
 		commandsOf(t, w.World)(command)
 	}
 }
