@@ -30,7 +30,7 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	n.run("path to other nodes", path.Run)
 
 	r, err := relay.New(relay.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: cfg.Node.Addrs[0], Path: path,
-		Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
+		Succeeding: cfg.Sockets.Succeeding(), Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
 	if err != nil {
 		return nil, err
 	}

@@ -99,7 +99,8 @@ type LoadBalancer struct {
 	Outlived    bool                                // the node goes on forwarding after this process has ended
 	IsNode      func(net.HardwareAddr) bool         // see lan.Config
 	AwaitTurn   func(context.Context) (done func()) // see bgp.Config
-	SetSpreads  func(bool)                          // of the node's heartbeats; nil without them
+	Unfit       func() bool                         // of the node's heartbeats; nil without them
+	SetSpreads  func(bool)                          // the same
 	// SessionChanged records an Event about a BGP session. It must not block, and may be nil.
 	SessionChanged func(peer model.ConfigObject, s status.Session)
 }
@@ -289,7 +290,7 @@ func (n *Node) announcers() (all []apply.Publisher, err error) {
 		}
 		c := lan.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: addr, More: cfg.Node.Addrs, Log: cfg.Log,
 			Replaced: cfg.Sockets.Handed, Conflict: n.warn("AddressConflict"), Failed: n.warn("announceFailed"),
-			IsNode: cfg.LoadBalancer.IsNode}
+			IsNode: cfg.LoadBalancer.IsNode, Unfit: cfg.LoadBalancer.Unfit}
 		if cfg.LoadBalancer.WarnOutside {
 			c.Outside = n.warn("AddressOutsideNetwork")
 		}

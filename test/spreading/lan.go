@@ -121,8 +121,10 @@ func (n *Node) must(err error) {
 	}
 }
 
-// Restart replaces the parts of the node that pass packets on, as a new process does.
-func (n *Node) Restart() {
+// Restart replaces the parts of the node that pass packets on, as a new process does that takes over from the last.
+func (n *Node) Restart() { n.start(true) }
+
+func (n *Node) start(succeeding bool) {
 	log := slog.New(slog.NewTextHandler(n.t.Output(), nil))
 	warn := func(_ []model.ServiceName, text string) { n.Events = append(n.Events, text) }
 	n.Joined = false
@@ -130,7 +132,8 @@ func (n *Node) Restart() {
 	path, err := pass.New(pass.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Log: log,
 		SetSpreads: func(spreads bool) { n.Joined = spreads }})
 	n.must(err)
-	r, err := relay.New(relay.Config{Node: n.Name, Netns: n.NS, Addr: n.Addrs[0], Path: path, Warn: warn, Log: log})
+	r, err := relay.New(relay.Config{Node: n.Name, Netns: n.NS, Addr: n.Addrs[0], Path: path,
+		Succeeding: succeeding, Warn: warn, Log: log})
 	n.must(err)
 	a, err := direct.New(direct.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Path: path, Heartbeats: true,
 		Warn: warn, Log: log})

@@ -103,6 +103,32 @@ func TestConnectionsSurviveThreeMovesAndNewProcessesWhileANodeLags(t *testing.T)
 	}
 }
 
+func TestConnectionsSurviveWhenARebootedNodeTakesItsAddressBack(t *testing.T) {
+	l := NewLAN(t, 4)
+	l.Set(l.plain("r r r r"), nil)
+	c := l.Clients[0]
+	rebooted := l.Announcer(c.To.Addr())
+	l.setState(rebooted, model.PeerSilent)
+	l.Set(l.plain("r r r r"), rebooted)
+	conns := c.open(t, 10)
+
+	rebooted.start(false)
+	l.setState(rebooted, model.PeerFit)
+	l.Set(l.plain("r r r r"), nil)
+	expectAlive(t, "its return", conns)
+}
+
+func TestConnectionsSurviveACrashOfTheAnnouncerThatNoOtherNodeNotices(t *testing.T) {
+	l := NewLAN(t, 3)
+	l.Set(l.plain("r"), nil)
+	conns := l.Clients[0].open(t, 10)
+	l.Set(l.plain("t r r"), nil)
+
+	l.Announcer(Addrs[0].Addr()).start(false)
+	l.Set(l.plain("t r r"), nil)
+	expectAlive(t, "the restart", conns)
+}
+
 func TestClientsOfADeadAnnouncerAreResetAfterTheGracePeriod(t *testing.T) {
 	t.Parallel()
 	l := NewLAN(t, 2)

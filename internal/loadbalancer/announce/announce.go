@@ -128,6 +128,35 @@ func (a *Announcement) LeftOut() (all []LeftOut) {
 	return append(all, slices.Concat(able[:]...)...)
 }
 
+// RunnerUp returns the node that would announce the address without a.Node; empty if none could. It judges all nodes.
+func (a *Announcement) RunnerUp() string {
+	if a.choice == nil {
+		return ""
+	}
+
+	var best score
+	for n := range a.cluster.Nodes() {
+		s, why := a.choice.score(a.cluster.judge(n))
+		if why != 0 || n.Name == a.Node {
+			continue
+		}
+		if s, ok := a.choice.withEndpoints(s, n); ok && s.beats(best) {
+			best = s
+		}
+	}
+	return best.node
+}
+
+// Forwards reports whether a node has an endpoint for the address, whatever its own condition is.
+func (a *Announcement) Forwards(node string) bool {
+	n := a.cluster.NodeNamed(node)
+	if a.reach == nil || n == nil {
+		return false
+	}
+	_, ok := a.reach.serves(n)
+	return ok
+}
+
 // Frontends returns the frontends at the address, with their Services.
 func (a *Announcement) Frontends() iter.Seq2[*model.Service, model.Frontend] {
 	var services []*model.Service

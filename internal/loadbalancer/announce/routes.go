@@ -46,14 +46,11 @@ func (a *Announcement) Routed() bool { return len(a.routed) > 0 }
 // MayDrain reports whether a node may keep a route for a moment that is no longer planned: the node can still forward
 // connections to the address, and the prefix is still in its pool.
 func (a *Announcement) MayDrain(node string, prefix netip.Prefix) bool {
-	n := a.cluster.NodeNamed(node)
-	if a.reach == nil || n == nil {
+	if !a.Forwards(node) || !a.reach.servesFirst(a.cluster.NodeNamed(node)) {
 		return false
 	}
-	_, ok := a.reach.serves(n)
-	ok = ok && a.reach.servesFirst(n)
 	pool := a.cluster.LoadBalancing.Pool(a.Addr)
-	return ok && pool != nil && pool.Prefix(a.Addr, prefix.Bits()) == prefix
+	return pool != nil && pool.Prefix(a.Addr, prefix.Bits()) == prefix
 }
 
 // Routes returns the routes that a node advertises for the address.

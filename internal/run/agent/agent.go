@@ -244,7 +244,7 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		c.LoadBalancer = &node.LoadBalancer{WarnOutside: true, Outlived: true, SessionChanged: a.warnings.RecordSession,
 			AwaitTurn: a.awaitTurn}
 		if a.heartbeat != nil {
-			c.LoadBalancer.SetSpreads = a.heartbeat.SetSpreads
+			c.LoadBalancer.SetSpreads, c.LoadBalancer.Unfit = a.heartbeat.SetSpreads, a.heartbeat.Unfit
 		}
 	}
 	if a.Components.Ingress {

@@ -78,6 +78,9 @@ func (h *hearing) excuse(late time.Duration) {
 	}
 }
 
+// stoodStill reports whether this process has missed so many beats that others take it for dead.
+func (h *hearing) stoodStill(now time.Time) bool { return now.Sub(h.judged) >= patience }
+
 // judge says which agents are alive. It is called every interval, and forgets agents that are no longer members.
 func (h *hearing) judge(now time.Time, members []Member) Membership {
 	away := map[string]bool{h.witness: false}
@@ -85,7 +88,7 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 		away[m.Name] = m.Away
 	}
 	maps.DeleteFunc(h.last, func(name string, _ heard) bool { _, is := away[name]; return !is })
-	if now.Sub(h.judged) >= patience { // this process stood still: others may have taken over
+	if h.stoodStill(now) { // others may have taken over
 		h.resume(now)
 	}
 	h.excuse(now.Sub(h.judged) - interval)

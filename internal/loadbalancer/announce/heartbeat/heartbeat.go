@@ -161,6 +161,15 @@ func (h *Heartbeat) Pause(paused bool) {
 	h.paused = paused
 }
 
+// Unfit reports whether other nodes may have taken over this node's addresses. Unlike the Membership, it is true as soon
+// as the process runs again after a stall.
+func (h *Heartbeat) Unfit() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	running := !h.hearing.judged.IsZero()
+	return running && (h.hearing.own != model.PeerFit || h.hearing.stoodStill(h.now()))
+}
+
 // Run sends and receives heartbeats until ctx ends, and then returns nil. It fails only if it cannot open its port: a
 // network that loses heartbeats is not an error, but what it has to detect. Two processes of a node may run one at the
 // same time, so that the node is never silent while the second one replaces the first.

@@ -64,7 +64,9 @@ type Config struct {
 	// IsNode, optional, recognizes the other nodes of the cluster. Their claims are no conflict: a slow node may claim an
 	// address for some time after it has moved.
 	IsNode func(net.HardwareAddr) bool
-	Log    *slog.Logger
+	// Unfit, optional, reports whether other nodes may have taken over; see heartbeat.Heartbeat.Unfit.
+	Unfit func() bool
+	Log   *slog.Logger
 }
 
 // Transport sends and receives the packets of one protocol on one link. One goroutine calls Receive, and another one
@@ -233,7 +235,20 @@ func (s *Speaker) Announced(a netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, now := s.addrs[a], time.Now()
-	return t != nil && !t.misplaced && (t.until.IsZero() || now.Before(t.until)) && !t.rival.isNew(now)
+	return t != nil && !t.misplaced && (t.until.IsZero() || now.Before(t.until)) && !t.rival.isNew(now) &&
+		!s.outdated()
+}
+
+// outdated reports whether the plan is from before a stall of this process. To announce by it would take the clients
+// from the node that has stepped in, before this node relays their connections. The caller holds the mutex.
+func (s *Speaker) outdated() bool {
+	if s.cfg.Unfit == nil || s.plan.Snapshot() == nil {
+		return false
+	}
+	plannedAsFit := slices.ContainsFunc(s.plan.Snapshot().Peers, func(p model.Peer) bool {
+		return p.NodeName == s.cfg.Node && p.State == model.PeerFit
+	})
+	return plannedAsFit && s.cfg.Unfit()
 }
 
 // Mute silences the Speaker without withdrawing anything, as if its program hung. Afterwards, it announces nothing
@@ -303,6 +318,10 @@ func (s *Speaker) due(now time.Time) (due map[*openLink][]netip.Addr, next time.
 	if now.Before(s.nextDue) {
 		return nil, s.nextDue.Sub(now)
 	}
+	if s.outdated() {
+		return nil, retryMin
+	}
+
 	due, s.nextDue = map[*openLink][]netip.Addr{}, now.Add(slowPause)
 	for a, t := range s.addrs {
 		if !t.until.IsZero() {

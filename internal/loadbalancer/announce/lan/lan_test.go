@@ -81,6 +81,32 @@ func TestANewAddressIsToldAtOnceThenOftenThenSlowlyForEver(t *testing.T) {
 	})
 }
 
+func TestAfterAStallNothingIsAnnouncedUntilThePlanKnowsOfIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var unfit atomic.Bool
+		w := newFakeLink()
+		s := startWith(t, on(w), Config{Unfit: unfit.Load})
+		apply := func(own model.PeerState) {
+			Apply(t, s, World(vip, "web").WithPeers([]model.Peer{{NodeName: "node1", State: own}}), Nobody)
+			synctest.Wait()
+		}
+		apply(model.PeerFit)
+		w.take()
+
+		unfit.Store(true)
+		w.in <- Message{Addr: vip, From: client, MAC: asker}
+		time.Sleep(time.Minute)
+		if sent := w.take(); len(sent) > 0 {
+			t.Errorf("with the plan from before the stall, it sends %v", sent)
+		}
+
+		apply(model.PeerNew)
+		if sent := w.take(); len(sent) != 1 {
+			t.Errorf("as the only node, it then sends %v", sent)
+		}
+	})
+}
+
 func TestAnAddressThatComesLaterHasItsOwnTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeLink()

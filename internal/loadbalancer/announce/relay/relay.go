@@ -31,6 +31,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,8 +57,10 @@ type Config struct {
 	Netns netns.NS
 	Addr  netip.Addr // the node's own address. Only packets from the link that has it are relayed, and not those of pods
 	Path  *pass.Path
-	Warn  func(services []model.ServiceName, text string) // records an Event; it must not block
-	Log   *slog.Logger
+	// Succeeding says that this process takes over from a running one, so the node has not missed any move.
+	Succeeding bool
+	Warn       func(services []model.ServiceName, text string) // records an Event; it must not block
+	Log        *slog.Logger
 }
 
 // Relay relays packets on one node. Its methods may be called from any goroutine.
@@ -77,9 +80,10 @@ type Relay struct {
 // address is a load balancer address that has moved.
 type address struct {
 	history history
+	guessed string           // a node in history that this one has not seen as the announcer
 	order   []string         // see history.order
 	settled time.Time        // when all nodes should have that order
-	ports   []netip.AddrPort // of TCP; nil unless this node takes part
+	ports   []netip.AddrPort // of TCP; nil unless there are two nodes in history
 }
 
 // New makes a Relay. It goes on with what an earlier process has left in the kernel.
@@ -152,6 +156,9 @@ func (r *Relay) follow(next *model.Snapshot) {
 		if r.moved[addr] == nil && old != nil && now != nil && old.Node != "" && old.Node != now.Node {
 			r.moved[addr] = &address{history: history{old.Node}}
 		}
+		if r.inherited && !r.cfg.Succeeding && now != nil && now.Node == r.cfg.Node {
+			r.guessLastAnnouncer(now)
+		}
 		if r.moved[addr] != nil {
 			changed[addr] = true
 		}
@@ -170,6 +177,22 @@ func (r *Relay) follow(next *model.Snapshot) {
 		r.update(next, addr, plan.Of(addr), gone)
 	}
 	r.plan, r.inherited = plan, false // last, so that the next call repeats the work after a panic
+}
+
+// guessLastAnnouncer is for an address that this node announces from its start. While it was down, or not yet in the
+// cluster, the address was probably at the next best node.
+func (r *Relay) guessLastAnnouncer(planned *announce.Announcement) {
+	last := planned.RunnerUp()
+	if last == "" {
+		return
+	}
+
+	a := cmp.Or(r.moved[planned.Addr], &address{})
+	if !slices.Contains(a.history, last) {
+		a.guessed = last
+	}
+	a.history = a.history.with(last)
+	r.moved[planned.Addr] = a
 }
 
 // inherit takes the histories from the elements of the last process.
@@ -198,7 +221,14 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 	}
 
 	a := r.moved[addr]
+	if planned.Node == a.guessed {
+		a.guessed = ""
+	}
 	a.history = slices.DeleteFunc(a.history, func(node string) bool {
+		// If the guess was wrong, the node may have no rules to return a packet, and only its endpoint can reset the client.
+		if node == a.guessed && !planned.Forwards(node) {
+			return true
+		}
 		n := s.NodeNamed(node)
 		return n == nil || !n.Addr(addr.Is6()).IsValid() || slices.Contains(gone, node)
 	})
@@ -212,14 +242,9 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 		return
 	}
 
-	// Any node may be the next announcer, so all of them store the history for their next process.
-	var stored []element
+	var stored []element // for the next process
 	for i, node := range a.history {
 		stored = append(stored, element{set: setAnnouncers, number: uint16(i), node: s.NodeNamed(node).Addr(addr.Is6())})
-	}
-	if !slices.Contains(a.history, r.cfg.Node) {
-		r.tables.set(addr, stored)
-		return
 	}
 
 	for _, f := range planned.Frontends() {
@@ -248,9 +273,13 @@ func (r *Relay) elements(s *model.Snapshot, planned *announce.Announcement, a *a
 	addrOf := func(node string) netip.Addr { return s.NodeNamed(node).Addr(planned.Addr.Is6()) }
 
 	all := []element{{set: setMoved}, {set: setUnsettled, until: a.settled}}
-	announcer, later := a.order[0], a.order[slices.Index(a.order, r.cfg.Node)+1:]
+
+	// A node that has never announced the address goes on like the announcer, in case that one has guessed wrong.
+	position := slices.Index(a.order, r.cfg.Node)
+	announcer, later := a.order[0], a.order[max(position, 0)+1:]
+
 	_, announcerIsSilent := r.silence[announcer]
-	if planned.Node == announcer && announcer != r.cfg.Node && !announcerIsSilent && !planned.Able(r.cfg.Node) {
+	if position > 0 && planned.Node == announcer && !announcerIsSilent && !planned.Able(r.cfg.Node) {
 		all = append(all, element{set: setNow, node: addrOf(announcer)})
 	}
 
