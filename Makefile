@@ -61,7 +61,7 @@ uninstall: ## remove what `make install` has installed; clusters and their state
 build: $(BIN) ## build bin/minato
 
 $(CNI) $(CRDS) agent client image manifests images test-netns test-helm: | toolchain
-oracle oracle-dns oracle-http2 fuzz stress stress-ingress bench bench-compare: | toolchain
+oracle oracle-dns oracle-http2 fuzz stress stress-connections stress-ingress bench bench-compare: | toolchain
 toolchain:
 	@scripts/setup-go
 
@@ -124,7 +124,7 @@ release: image ## write programs, packages, images, chart, manifests, manual, SB
 
 # A suite that is asked for by name fails if it lacks privileges or a program; see internal/sys/need.
 test-%: export CI = true
-stress stress-ingress stress-instance oracle oracle-ingress conformance conformance-gateway: export CI = true
+stress stress-connections stress-ingress stress-instance oracle oracle-ingress conformance conformance-gateway: export CI = true
 
 check: $(CNI) $(CRDS) ## the inner loop: vet, static analysis, unit tests (<= 5 minutes warm)
 	go vet ./...
@@ -239,13 +239,16 @@ oracle-http2: ## run h2spec, the conformance tests for HTTP/2, against the Ingre
 	cd test/oracle/h2spec && GOFLAGS="$(GOFLAGS) -mod=mod" go test -count=1 -v ./...
 
 ##@ Stress and measure
-.PHONY: fuzz stress stress-ingress stress-instance bench bench-compare
+.PHONY: fuzz stress stress-connections stress-ingress stress-instance bench bench-compare
 
 fuzz: ## fuzz every reader of foreign bytes, 5 minutes each (FUZZTIME=5m); RUN=regex
 	scripts/fuzz '$(RUN)'
 
 stress: ## random changes, kills and errors for DURATION (10m); SEED=n does one again
 	go test -count=1 -v -timeout 0 -run Stress ./test/stress -args -duration $(or $(DURATION),10m) $(if $(SEED),-seed $(SEED))
+
+stress-connections: ## hold connections for DURATION (10m) while agents stall, nodes die and addresses move; SEED=n does one round again; MINATO_PREVIOUS=an earlier minato-agent
+	go test -count=1 -v -timeout 0 -run . ./test/stress/connections -args -duration $(or $(DURATION),10m) $(if $(SEED),-seed $(SEED))
 
 stress-ingress: ## use Ingresses for DURATION (30s) while endpoints, pods, certificates and routes change
 	go test -count=1 -v -timeout 0 ./test/agent -run EverythingChanges -args -changing $(or $(DURATION),30s)

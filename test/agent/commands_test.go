@@ -125,16 +125,7 @@ func (c *installation) startPod(w *world, pod *corev1.Pod, args ...string) conta
 
 // exec is the container runtime.
 func (c container) exec(command []string, in io.Reader, out, errs io.Writer) int {
-	if command[0] != "/minato-agent" { // the only file of the image
-		return 127
-	}
-	cmd := exec.Command("nsenter", append([]string{"--target", fmt.Sprint(c.Process.Pid), "--pid", "--net", c.program},
-		command[1:]...)...)
-	cmd.Stdout, cmd.Stderr = out, errs
-	input, _ := cmd.StdinPipe()
-	go func() { _, _ = io.Copy(input, in); input.Close() }() // ends with the stream
-	_ = cmd.Run()
-	return cmd.ProcessState.ExitCode() & 0xff
+	return podapi.Container(c.Process.Pid, c.program)(command, in, out, errs)
 }
 
 func (c *installation) startAgent(i int, name string, more ...string) container {

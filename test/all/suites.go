@@ -58,7 +58,8 @@ func suites(top string) ([]suite, error) {
 			released(tests("test-vm", guests, "TestHome/arm64", "TestREADME/arm64"))},
 		{"real applications behind Ingresses and a Gateway", targets("test-apps")},
 		{"other projects' charts", targets("test-installs")},
-		{"random changes, kills and power cuts", append(targets("stress"), tests("stress-instance", stresses)...)},
+		{"random changes, kills and power cuts",
+			append(targets("stress", "stress-connections"), tests("stress-instance", stresses)...)},
 		{"the race detector for the cluster", targets("test-race")},
 		{"fuzzing", tests("fuzz", fuzzers)},
 	}, errors.Join(errKubeadm, errSettings, errGuests, errStresses, errFuzzers)

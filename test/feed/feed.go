@@ -197,7 +197,8 @@ func (s *Server) get(w http.ResponseWriter, r *http.Request, res *resource, name
 	s.mu.Lock()
 	var found Object
 	for _, o := range res.objects {
-		if o.GetName() == name {
+		inNamespace := strings.Contains(r.URL.Path, "/namespaces/"+o.GetNamespace()+"/")
+		if o.GetName() == name && (found == nil || inNamespace) {
 			found = o
 		}
 	}

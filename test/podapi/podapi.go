@@ -39,6 +39,7 @@ type API struct {
 	pods      []*corev1.Pod
 	processes map[string]Process // by namespace/name
 	denied    []string
+	added     int
 	execs     int
 }
 
@@ -76,8 +77,16 @@ func Pod(workload, namespace, name, node string) *corev1.Pod {
 func (a *API) Add(p *corev1.Pod, run Process) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	p.CreationTimestamp = metav1.Unix(int64(1+len(a.pods)), 0)
+	a.added++
+	p.CreationTimestamp = metav1.Unix(int64(a.added), 0)
 	a.pods, a.processes[p.Namespace+"/"+p.Name] = append(a.pods, p), run
+}
+
+// Remove removes a pod from the list.
+func (a *API) Remove(p *corev1.Pod) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.pods = slices.DeleteFunc(slices.Clone(a.pods), func(other *corev1.Pod) bool { return other == p })
 }
 
 // Deny replaces the rights that the user lacks: "pods" or "pods/exec", then a space and a namespace, or "" for all.
