@@ -56,7 +56,8 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 	}
 	defer n.Close()
 	want := map[string]bool{"data path": false, "flows": false, "path to other nodes": false,
-		"direct return": true, "drain": false, "resets": false, "health checks": true, "arp announcements": true,
+		"direct return": true, "drain": false, "inherited connections": false,
+		"resets": false, "health checks": true, "arp announcements": true,
 		"BGP": true, "ingress": true, "NodePorts at the loopback": true}
 	if got := started(n.Start); !maps.Equal(got, want) {
 		t.Errorf("the node starts %v, want %v", got, want)
