@@ -45,7 +45,9 @@ func TestBesideDocker(t *testing.T) {
 			m.Run(t, "sudo systemctl restart docker") // it turns forwarding on, and makes its firewall drop the rest
 			for _, command := range []string{startWithRegistry, "sudo minato down --grace 0", "sudo minato delete"} {
 				m.Run(t, command+" >said 2>&1; ! grep 'stays on' said")
-				dockerServesAndNothingIsRouted(t, m)
+				// Docker's own rules admit a routed client to the container's side of a published port.
+				dockerServes(t, m)
+				m.Run(t, "! "+fetchFromSecondLAN, "timed out|Timeout")
 			}
 		}},
 		{"the second LAN works", func(t *testing.T, m machine) { // or no step has shown anything
