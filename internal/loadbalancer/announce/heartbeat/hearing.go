@@ -51,10 +51,13 @@ func (h *hearing) refuse(name string, now time.Time) {
 	}
 }
 
-// resume starts anew after a time in which nothing could be heard.
+// resume starts anew after a time in which nothing could be heard. Agents that were silent before stay so, or a node
+// that stalls now and then would never give up on a dead one.
 func (h *hearing) resume(now time.Time) {
 	for name, l := range h.last {
-		h.last[name] = heard{at: now, state: l.state, renewed: l.renewed}
+		if h.judged.Sub(l.at) <= patience {
+			h.last[name] = heard{at: now, state: l.state, renewed: l.renewed}
+		}
 	}
 	h.judged = now
 	h.renew(now)

@@ -68,6 +68,14 @@ func TestWhoFallsSilentIsGoneWithin700Milliseconds(t *testing.T) {
 	s.are(s.pass(interval, "lan", "a"), "a=fit b=silent me=fit")
 }
 
+func TestAStallOfThisAgentDoesNotReviveADeadOne(t *testing.T) {
+	s := begin(t, "", "a", "b")
+	s.pass(time.Second, "a", "b")
+	s.pass(time.Second, "a")
+	s.now = s.now.Add(2 * time.Second)
+	s.are(s.pass(interval), "a=fit b=silent me=new")
+}
+
 func TestWhoHearsNobodyIsCutOffAndNewAfterwards(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
