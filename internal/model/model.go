@@ -429,6 +429,8 @@ type Peer struct {
 	Spreads  bool      // its node has the rules for direct server return, or gets them when a Service asks
 	// ElectionV2 says that the agent knows the rules for shared addresses and for announcers without a pod.
 	ElectionV2 bool
+	// HeardAll says that the agent has heard every other one itself, and that all which still run know those rules.
+	HeardAll bool
 }
 
 // PeerState says whether an agent may announce addresses.

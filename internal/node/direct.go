@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/inspect/explain"
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/announce/direct"
@@ -29,8 +30,13 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	n.close = append(n.close, path.Close)
 	n.run("path to other nodes", path.Run)
 
+	// A node that is added to `minato up` is new, although its process takes over from another one.
+	existed, err := kernel.Present(n.netns)
+	if err != nil {
+		return nil, err
+	}
 	r, err := relay.New(relay.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: cfg.Node.Addrs[0], Path: path,
-		Succeeding: cfg.Sockets.Succeeding(), Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
+		Succeeding: existed && cfg.Sockets.Succeeding(), Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
 	if err != nil {
 		return nil, err
 	}

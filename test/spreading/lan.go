@@ -67,7 +67,7 @@ func NewLAN(t testing.TB, nodes int) *LAN {
 		for i := range nodes {
 			n := l.addNode(i + 1)
 			e.SetNode(n.Node)
-			peers = append(peers, model.Peer{NodeName: n.Name, Spreads: true, ElectionV2: true})
+			peers = append(peers, model.Peer{NodeName: n.Name, Spreads: true, ElectionV2: true, HeardAll: true})
 		}
 	})
 	l.Snapshot = l.Snapshot.WithPeers(peers)

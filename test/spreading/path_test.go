@@ -51,7 +51,7 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 
 			for range Addrs { // the advice is for one IP family at a time
 				for _, n := range l.Nodes {
-					command := strings.Split(n.Path.Obstacle(), "`")[1]
+					command := strings.Split(n.Path.Obstacles().Node, "`")[1]
 					shell(t, n.NS, "%s", strings.Replace(command, "tables", strings.TrimPrefix(iptables, "ip"), 1))
 				}
 				l.check(l.web("r r r"))
@@ -66,6 +66,24 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestAFirewallForOnePortLeavesTheOthersAlone(t *testing.T) {
+	l := NewLAN(t, 2)
+	mail := l.Clients[0].at(25)
+	for _, n := range l.Nodes {
+		shell(t, n.NS, "iptables -A OUTPUT -p tcp --dport 25 -j DROP")
+	}
+	l.Set(l.Service("mail", "r r", mail.To), nil)
+	l.Set(l.web("r r"), nil)
+	l.check(l.web("r r"))
+
+	announcer := l.Announcer(mail.To.Addr())
+	l.expectPods("node1-0 node2-0")
+	mail.expectPods(t, announcer.Name+"-0")
+	if events := fmt.Sprint(announcer.Events); !strings.Contains(events, "those to port 25") {
+		t.Errorf("Events: %s", events)
 	}
 }
 
@@ -84,7 +102,8 @@ func TestARelayBehindSuchAFirewallResetsItsConnections(t *testing.T) {
 	l.check(l.plain("t r"))
 
 	expectReset(t, conn)
-	if events := fmt.Sprint(next.Events); !strings.Contains(events, "connections end when 172.30.0.200 moves to node node2") {
+	events := fmt.Sprint(next.Events)
+	if !strings.Contains(events, "connections end when 172.30.0.200 moves to node node2") {
 		t.Errorf("Events: %s", events)
 	}
 }
@@ -174,7 +193,7 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 
 	l.check(l.web("t r r r"))
 	for _, n := range l.Nodes {
-		if obstacle := n.Path.Obstacle(); obstacle != "" {
+		if obstacle := n.Path.Obstacles().Node; obstacle != "" {
 			t.Fatal(n.Name, ": ", obstacle)
 		}
 	}

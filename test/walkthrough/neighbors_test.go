@@ -3,10 +3,13 @@
 package walkthrough
 
 import (
+	"bufio"
 	"fmt"
+	"net/http"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"minato/test/world"
 )
@@ -60,6 +63,12 @@ func (w tenants) apply(manifest string) {
 func (w tenants) service(namespace, name, annotations, spec string) {
 	w.apply(fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {namespace: %s, name: %s, annotations: {%s}}, "+
 		"spec: {selector: {app: web}, %s}}", namespace, name, annotations, spec))
+}
+
+func (w tenants) balancerIP(namespace, name string) string {
+	const path = "jsonpath={.status.loadBalancer.ingress[0].ip}"
+	w.Kubectl(w.t, "wait", "--namespace", namespace, "service/"+name, "--for="+path)
+	return w.Kubectl(w.t, "get", "--namespace", namespace, "service/"+name, "-o", path)
 }
 
 // awaitPage waits until a client gets a page. node is empty for a client on the LAN.
@@ -124,16 +133,11 @@ func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
 		key  = "metallb.io/allow-shared-ip: chart"
 		spec = "type: LoadBalancer, externalTrafficPolicy: Local, ports: [{port: %d, targetPort: 80}]"
 	)
-	ip := func(namespace string) string {
-		const path = "jsonpath={.status.loadBalancer.ingress[0].ip}"
-		w.Kubectl(t, "wait", "--namespace", namespace, "service/web", "--for="+path)
-		return w.Kubectl(t, "get", "--namespace", namespace, "service/web", "-o", path)
-	}
 
 	// They get separate addresses.
 	w.service("blog", "web", key, fmt.Sprintf(spec, 80))
 	w.service("shop", "web", key, fmt.Sprintf(spec, 81))
-	shared, own := ip("blog"), ip("shop")
+	shared, own := w.balancerIP("blog", "web"), w.balancerIP("shop", "web")
 	if shared == own {
 		t.Fatalf("both have %s", own)
 	}
@@ -145,7 +149,7 @@ func TestTwoNamespacesWithOneSharingKey(t *testing.T) {
 	dark := "port 81/tcp gets no traffic at " + regexp.QuoteMeta(shared) + ", because node1 announces"
 	w.await("kubectl get events --namespace shop", "NoTraffic +service/web +"+dark)
 	w.await("explain --all --namespace shop", "shop/web.*"+strings.ReplaceAll(dark, " ", `\s+`))
-	w.await("explain "+shared+":81 --from lan", "verdict +dropped")
+	w.await("explain "+shared+":81 --from lan", `verdict +dropped.*older\s+Service\s+blog/web`)
 	w.awaitPage("", shared+":80", "blog")
 
 	// Direct server return serves both.
@@ -176,3 +180,40 @@ const edgePool = `
 ---
 {apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {namespace: metallb-system, name: edge},
  spec: {nodeSelectors: [{matchLabels: {edge: ""}}]}}`
+
+func TestConnectionsSurviveWhenTheirIPMovesToANewNode(t *testing.T) {
+	long(t)
+	w := startTenants(t)
+	var ask []func() error
+	for i := range 12 { // enough for the hash to choose the new node for some
+		name := fmt.Sprint("web", i)
+		w.service("blog", name, "", "type: LoadBalancer, ports: [{port: 80}]")
+		at := w.balancerIP("blog", name) + ":80"
+		w.awaitPage("", at, "blog")
+
+		conn, err := w.Host.DialContext(t.Context(), "tcp", at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		replies := bufio.NewReader(conn)
+		ask = append(ask, func() error {
+			_ = conn.SetDeadline(time.Now().Add(netTime)) // Write fails too then
+			fmt.Fprint(conn, "HEAD / HTTP/1.1\r\nHost: web\r\n\r\n")
+			_, err := http.ReadResponse(replies, &http.Request{Method: http.MethodHead})
+			return err
+		})
+	}
+	askAll := func() {
+		for i, f := range ask {
+			if err := f(); err != nil {
+				t.Fatalf("web%d: %v", i, err)
+			}
+		}
+	}
+
+	askAll()
+	commandsOf(t, w.World)("node add")
+	w.await("show announcements", `\d +node4 +\S+ +blog/web`)
+	askAll()
+}

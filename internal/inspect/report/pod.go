@@ -71,6 +71,7 @@ type Heartbeat struct {
 	// These decide which node announces an address; see model.Peer.
 	Spreads    bool `json:"spreads,omitempty"`
 	ElectionV2 bool `json:"electionV2,omitempty"`
+	HeardAll   bool `json:"heardAll,omitempty"`
 }
 
 // The states of a Heartbeat.
@@ -88,7 +89,7 @@ var peerStates = [...]string{model.PeerFit: Heard, model.PeerNew: New, model.Pee
 // Heartbeats converts the peers of a snapshot.
 func Heartbeats(peers []model.Peer) (all []Heartbeat) {
 	for _, p := range peers {
-		all = append(all, Heartbeat{p.NodeName, peerStates[p.State], p.Links, p.Spreads, p.ElectionV2})
+		all = append(all, Heartbeat{p.NodeName, peerStates[p.State], p.Links, p.Spreads, p.ElectionV2, p.HeardAll})
 	}
 	return all
 }
@@ -98,7 +99,7 @@ func Peers(heartbeats []Heartbeat) (all []model.Peer) {
 	for _, h := range heartbeats {
 		if i := slices.Index(peerStates[:], h.State); i >= 0 {
 			all = append(all, model.Peer{NodeName: h.Node, State: model.PeerState(i), Links: h.Links,
-				Spreads: h.Spreads, ElectionV2: h.ElectionV2})
+				Spreads: h.Spreads, ElectionV2: h.ElectionV2, HeardAll: h.HeardAll})
 		}
 	}
 	return all

@@ -42,7 +42,7 @@ const (
 	NodeNew                             // its agent has only just come back
 	NodeLeaving                         // it is being removed from the cluster
 	NoLocal                             // externalTrafficPolicy is Local, and no endpoint on the node can serve
-	OnlyTerminating                     // externalTrafficPolicy is Local, and all that can serve on the node are terminating
+	OnlyTerminating                     // externalTrafficPolicy is Local, and the node's endpoints are terminating
 	NotChosen                           // another node announces it
 	NoAgent                             // the API knows no live agent on the node, and none is heard
 	Foreign                             // its Services belong to another load balancer
@@ -53,6 +53,7 @@ const (
 	NoSpreading                         // its heartbeats do not say that it takes part in direct server return
 	OtherSubnet                         // packets cannot be passed to it by MAC address
 	OtherServiceFirst                   // it lacks the pods of a Service that has precedence at a shared address
+	OlderAgents                         // it has no pod, and not all agents are known to allow that
 )
 
 var reasons = [...]string{
@@ -81,7 +82,8 @@ var reasons = [...]string{
 	NoCarrier:         "its link for this address has no carrier",
 	NoSpreading:       "its agent is too old or still starting, or the node cannot pass packets on",
 	OtherSubnet:       "the node is on another subnet",
-	OtherServiceFirst: "the address is shared, and the Service that has precedence has no ready endpoint here",
+	OtherServiceFirst: "the address is shared, and an older Service has no ready endpoint here",
+	OlderAgents:       "it has no pod, and may announce without one only if all agents are up to date and heard",
 }
 
 func (r Reason) String() string { return reasons[r] }

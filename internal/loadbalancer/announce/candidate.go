@@ -24,34 +24,28 @@ func (c cluster) next(s *model.Snapshot, changes model.Changes) cluster {
 		}
 	}
 
-	if changes.Peers || len(changes.NodeChanges)+len(changes.Agents) > 0 {
-		c.electionV2 = allKnowElectionV2(s)
+	if changes.Peers {
+		c.electionV2 = allKnowElectionV2(s.Peers)
 	}
 	return c
 }
 
 // allKnowElectionV2 reports whether the rules of sharing.go and edge.go may choose the announcer. Each agent computes
 // the election alone, so all that may announce must have said that they know these rules.
-func allKnowElectionV2(s *model.Snapshot) bool {
-	if len(s.Peers) == 0 || s.NodeCount() > model.MaxHeartbeatNodes {
-		return false
-	}
-
-	heard := map[string]bool{}
-	for _, p := range s.Peers {
-		// An agent that is gone does not count, because those that start later never learn its version.
-		if !p.ElectionV2 && p.State < model.PeerSilent {
+//
+// One agent that has heard them all speaks for the others. So an agent agrees with the rest although it has started
+// after a node has died, or does not hear one of the nodes.
+func allKnowElectionV2(peers []model.Peer) (known bool) {
+	for _, p := range peers {
+		if p.State >= model.PeerSilent {
+			continue // those that start later never learn its version
+		}
+		if !p.ElectionV2 {
 			return false
 		}
-		heard[p.NodeName] = true
+		known = known || p.HeardAll
 	}
-
-	for n := range s.Nodes() {
-		if n.Ready && !heard[n.Name] && !s.LacksAgent(n.Name) {
-			return false
-		}
-	}
-	return true
+	return known
 }
 
 // candidate is a node with the reason why it cannot announce any address, 0 when it can.

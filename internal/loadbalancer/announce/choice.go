@@ -17,13 +17,13 @@ import (
 // the hosts.
 type choice struct {
 	*reach
-	suffix  string // of the text that is hashed
-	allowed []model.Advertisement
+	suffix     string // of the text that is hashed
+	allowed    []model.Advertisement
 	electionV2 bool // see allKnowElectionV2
 
 	shortlist *shortlist // nil unless anywhere
 	best      score      // zero: no node can announce the address
-	passesOn bool // best has no endpoint; see edge.go
+	passesOn  bool       // best has no endpoint; see edge.go
 }
 
 // score orders the nodes for one address. The lowest one wins.
@@ -68,10 +68,10 @@ func (c *choice) score(n candidate) (score, Reason) {
 // withEndpoints corrects a score by the backends that the node has. ok is false if it has none.
 func (c *choice) withEndpoints(s score, n *model.Node) (_ score, ok bool) {
 	r, ok := c.serves(n)
-	s.rank += r
 	if c.electionV2 {
-		s.shortfall = c.shortfall(n)
+		s.shortfall = c.shortfall(n, s.rank)
 	}
+	s.rank += r
 	return s, ok
 }
 
@@ -88,7 +88,7 @@ func (c *choice) reason(in cluster, n *model.Node) (r rank, why Reason, can bool
 	}
 	if !c.passesOn {
 		if s, can = c.withEndpoints(s, n); !can {
-			return 0, NoLocal, false
+			return 0, c.whyNotWithoutPod(in, judged), false
 		}
 	}
 
@@ -101,7 +101,7 @@ func (c *choice) reason(in cluster, n *model.Node) (r rank, why Reason, can bool
 		return s.rank, NoLocal, true
 	case s.rank >= terminating && s.rank < onlyShares && s.rank != c.best.rank:
 		return s.rank, OnlyTerminating, true
-	case s.shortfall != c.best.shortfall:
+	case s.shortfall != c.best.shortfall && (s.rank <= c.best.rank || !c.servesFirst(n)):
 		return s.rank, OtherServiceFirst, true
 	}
 	return s.rank, judged.unfit, true

@@ -10,11 +10,31 @@ import (
 // the L2Advertisements select has a pod, as when they select the nodes at the edge of a network.
 
 // mayPassOn reports whether nodes without a pod may announce the address, and unselected nodes may get connections.
-func (c *choice) mayPassOn() bool {
-	return c.electionV2 && slices.ContainsFunc(c.services, func(s *model.Service) bool { return s.DirectReturn })
+func (c *choice) mayPassOn() bool { return c.electionV2 && c.isDirect() }
+
+func (c *choice) isDirect() bool {
+	return slices.ContainsFunc(c.services, func(s *model.Service) bool { return s.DirectReturn })
 }
 
-// bestWithoutPod returns the best selected node that can pass packets on; zero if there is none, or none to receive them.
+// whyNotWithoutPod says why a selected node without a pod does not announce the address.
+func (c *choice) whyNotWithoutPod(in cluster, n candidate) Reason {
+	isUnselected := func(host string) bool {
+		node := in.NodeNamed(host)
+		return node != nil && !permit(node, c.allowed).granted
+	}
+
+	switch {
+	case c.best.node != "" || !c.isDirect() || !slices.ContainsFunc(c.hosts, isUnselected):
+		return NoLocal
+	case !c.electionV2:
+		return OlderAgents
+	case !n.spreads:
+		return NoSpreading
+	}
+	return NoLocal
+}
+
+// bestWithoutPod returns the best selected node that can pass packets on. It is zero unless some node can receive them.
 func (r *round) bestWithoutPod(c *choice) (best score) {
 	if !slices.ContainsFunc(r.candidates(), c.receives) {
 		return score{}

@@ -15,11 +15,11 @@ type reach struct {
 	hosts    []string // nodes with endpoints of the Services that have policy Local, sorted
 	// lastResort says that only the hosts can serve the address, and that all its Services allow excluded ones then.
 	lastResort bool
-	precedence []*model.Service // see byPrecedence
+	deciding   []*model.Service // nil unless the address is shared; see sharing.go
 }
 
 func newReach(addr netip.Addr, services []*model.Service) *reach {
-	r := &reach{addr: addr, services: services, precedence: byPrecedence(services)}
+	r := &reach{addr: addr, services: services, deciding: deciding(addr, services)}
 	for _, s := range services {
 		if s.ExternalTrafficPolicy != model.Local {
 			r.anywhere = true

@@ -1,7 +1,7 @@
 package announce
 
 import (
-	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -11,12 +11,8 @@ import (
 // This file is about Services of policy Local that share an address, but not their pods. All packets for the address
 // enter at one node, which may lack the pods of some of them.
 
-// byPrecedence returns the Services of policy Local in the order in which they get a node with their pods. It returns
-// nil if there are no two to choose between.
-//
-// The oldest comes first, so that a new Service takes nothing away. With direct server return, only ports that it does
-// not spread need a pod on the announcing node. So if all Services use it, one with such ports comes first.
-func byPrecedence(services []*model.Service) []*model.Service {
+// byAge returns the Services of policy Local, the oldest first. It returns nil if there are no two to choose between.
+func byAge(services []*model.Service) []*model.Service {
 	if len(services) < 2 {
 		return nil
 	}
@@ -27,82 +23,111 @@ func byPrecedence(services []*model.Service) []*model.Service {
 		return nil
 	}
 
-	allDirect := !slices.ContainsFunc(local, func(s *model.Service) bool { return !s.DirectReturn })
-	slices.SortFunc(local, func(a, b *model.Service) int {
-		if !allDirect {
-			return a.CompareAge(b)
-		}
-		return cmp.Or(model.CompareBool(a.SpreadsAllPorts(), b.SpreadsAllPorts()), a.CompareAge(b))
-	})
+	slices.SortFunc(local, (*model.Service).CompareAge)
 	return local
 }
 
-// shortfall says how well a node serves each Service of an address, with one rank for each in the order of precedence.
-// The lower one is better, and it is empty for a node with ready endpoints of all.
+// deciding returns the Services whose pods decide which node gets an address. The first is the oldest one with an
+// endpoint, so that a new Service takes nothing away. The others are of its namespace, because another namespace could
+// move the address back and forth until connections are lost.
+func deciding(addr netip.Addr, services []*model.Service) []*model.Service {
+	local := slices.DeleteFunc(byAge(services), func(s *model.Service) bool {
+		_, hasEndpoints := state(addr, []*model.Service{s})
+		return !hasEndpoints
+	})
+	if len(local) == 0 {
+		return nil
+	}
+
+	namespace := local[0].Name.Namespace
+	return slices.DeleteFunc(local, func(s *model.Service) bool { return s.Name.Namespace != namespace })
+}
+
+// shortfall has a node's rank for each of the deciding Services. The lower one is better, and it is empty for a fit
+// node with ready endpoints of all.
 type shortfall string
 
-func (r *reach) shortfall(n *model.Node) shortfall {
+// shortfall adds base, the rank of the node itself, to those of its endpoints.
+func (r *reach) shortfall(n *model.Node, base rank) shortfall {
 	var ranks []byte
-	for i := range r.precedence {
-		rank, _ := r.rank(n, r.precedence[i:i+1])
-		ranks = append(ranks, byte(rank))
+	for i := range r.deciding {
+		rank, _ := r.rank(n, r.deciding[i:i+1])
+		ranks = append(ranks, byte(base+rank))
 	}
 	return shortfall(strings.TrimRight(string(ranks), string(rune(ready))))
 }
 
-// servesFirst reports whether a node has an endpoint of the first Service that has any.
+// servesFirst reports whether a node has an endpoint of the first deciding Service, if there is one.
 func (r *reach) servesFirst(n *model.Node) bool {
-	for i := range r.precedence {
-		first := r.precedence[i : i+1]
-		if _, hasEndpoints := state(r.addr, first); hasEndpoints {
-			_, serves := r.rank(n, first)
-			return serves
-		}
+	if len(r.deciding) == 0 {
+		return true
 	}
-	return true
+	_, serves := r.rank(n, r.deciding[:1])
+	return serves
 }
 
 // Unreached says why a Service with ready endpoints loses connections to the address, although that is announced. The
 // result is zero if it does not.
 func (a *Announcement) Unreached(s *model.Service) model.Finding {
-	if a.reach == nil || s.ExternalTrafficPolicy != model.Local {
-		return model.Finding{}
-	}
-	withoutPod := a.choice != nil && a.choice.passesOn
-	if len(a.Services) < 2 && !withoutPod {
+	if !a.mayLackPods(s) {
 		return model.Finding{}
 	}
 
 	entries, _ := a.Entries()
 	for _, f := range frontends(a.Addr, []*model.Service{s}) {
-		if s.HasShares(f.PortName) || model.Select(s, f, nil, model.Outside).Verdict == model.Reject {
-			continue
-		}
-
-		if a.Node != "" && !a.delivers(s, f, a.Node) && !a.spreadsPort(s, f) {
-			return model.AddressUnreachable.Findingf("port %d/%s gets no traffic at %s, because %s announces that "+
-				"address, and has no ready pod of this Service", f.Addr.Port(), f.Protocol, a.Addr, a.Node).
-				Fixf("%s", a.cure(s, f))
+		if found := a.UnreachedOnLAN(s, f); found.Text != "" {
+			return found
 		}
 		for _, e := range entries {
-			if !a.delivers(s, f, e.Node) {
+			if needsPod(s, f) && !a.delivers(s, f, e.Node) {
 				return model.AddressUnreachable.Findingf("port %d/%s loses the traffic that enters at %s, which "+
-					"advertises %s for another Service, and has no ready pod of this one", f.Addr.Port(), f.Protocol,
-					e.Node, a.Addr).Fixf("%s", ownAddress)
+					"advertises %s%s, and has no ready pod of this Service", f.Addr.Port(), f.Protocol, e.Node, a.Addr,
+					a.forWhom(s)).Fixf("%s", ownAddress)
 			}
 		}
 	}
 	return model.Finding{}
 }
 
+// UnreachedOnLAN is like Unreached, for one frontend and the node that announces it on the LAN.
+func (a *Announcement) UnreachedOnLAN(s *model.Service, f model.Frontend) model.Finding {
+	if a.Node == "" || !a.mayLackPods(s) || !needsPod(s, f) || a.delivers(s, f, a.Node) || a.spreadsPort(s, f) {
+		return model.Finding{}
+	}
+	return model.AddressUnreachable.Findingf("port %d/%s gets no traffic at %s, because %s announces that address%s, "+
+		"and has no ready pod of this Service", f.Addr.Port(), f.Protocol, a.Addr, a.Node, a.forWhom(s)).
+		Fixf("%s", a.cure(s, f))
+}
+
+// mayLackPods reports whether a node may get the address although it has no pod of a Service.
+func (a *Announcement) mayLackPods(s *model.Service) bool {
+	withoutPod := a.choice != nil && a.choice.passesOn
+	return a.reach != nil && s.ExternalTrafficPolicy == model.Local && (len(a.Services) > 1 || withoutPod)
+}
+
+// needsPod reports whether a frontend has endpoints, which only their own nodes lead to.
+func needsPod(s *model.Service, f model.Frontend) bool {
+	return !s.HasShares(f.PortName) && model.Select(s, f, nil, model.Outside).Verdict != model.Reject
+}
+
+// forWhom names the Service that comes before s, as a part of a sentence.
+func (a *Announcement) forWhom(s *model.Service) string {
+	if len(a.reach.deciding) == 0 || a.reach.deciding[0].Name == s.Name {
+		return ""
+	}
+	return " for the older Service " + a.reach.deciding[0].Name.String()
+}
+
 const ownAddress = "give the Service an address of its own, or run its pods on the same nodes as those of the others"
 
 func (a *Announcement) cure(s *model.Service, f model.Frontend) string {
 	switch {
-	case a.choice.passesOn:
+	case a.choice.passesOn && !s.DirectPort(f):
 		return "run a pod on a node that the L2Advertisement selects; direct server return spreads only TCP"
 	case s.DirectPort(f) && !s.DirectReturn:
 		return ownAddress + ", or annotate it with " + model.DirectAnnotation + "=true"
+	case s.DirectPort(f):
+		return "see `minato show announcements` for the nodes that take no part in direct server return"
 	}
 	return ownAddress
 }
@@ -111,8 +136,12 @@ func (a *Announcement) delivers(s *model.Service, f model.Frontend, node string)
 	return model.Select(s, f, a.cluster.NodeNamed(node), model.Outside).Verdict == model.Forward
 }
 
-// spreadsPort reports whether the announcing node passes the connections to a port on.
+// spreadsPort reports whether the announcing node passes the connections to a port on, and some node receives them.
 func (a *Announcement) spreadsPort(s *model.Service, f model.Frontend) bool {
-	announcer := a.cluster.judge(a.cluster.NodeNamed(a.Node))
-	return s.DirectReturn && s.DirectPort(f) && announcer.spreads
+	takesPart := func(node string) bool {
+		n := a.cluster.NodeNamed(node)
+		return n != nil && a.cluster.judge(n).spreads
+	}
+	receives := func(node string) bool { return takesPart(node) && a.delivers(s, f, node) }
+	return s.DirectReturn && s.DirectPort(f) && takesPart(a.Node) && slices.ContainsFunc(a.reach.hosts, receives)
 }

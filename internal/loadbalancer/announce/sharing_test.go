@@ -36,7 +36,7 @@ func direct(s *model.Service) *model.Service {
 func heard(s *model.Snapshot, edits ...func(*model.Peer)) *model.Snapshot {
 	var peers []model.Peer
 	for n := range s.Nodes() {
-		p := model.Peer{NodeName: n.Name, Spreads: true, ElectionV2: true}
+		p := model.Peer{NodeName: n.Name, Spreads: true, ElectionV2: true, HeardAll: true}
 		for _, edit := range edits {
 			edit(&p)
 		}
@@ -87,8 +87,7 @@ func TestWhichNodeAnnouncesASharedAddress(t *testing.T) {
 			{"that of the younger, if the older has no pod", sharer(80, tcp), sharer(81, tcp, z), z, false},
 			{"a ready pod of the older", terminating(sharer(80, tcp, x, y), 0), sharer(81, tcp, x), y, true},
 			{"direct server return reaches the younger", direct(sharer(80, tcp, x)), direct(sharer(81, tcp, y)), x, false},
-			{"UDP needs its pod there", direct(sharer(80, tcp, x)), direct(sharer(81, udp, y)), y, false},
-			{"but not at the cost of plain Local", sharer(80, tcp, x), direct(sharer(81, udp, y)), x, true},
+			{"but not its UDP ports", direct(sharer(80, tcp, x)), direct(sharer(81, udp, y)), x, true},
 		} {
 			a := announce.New(heard(snapshot(pools(), nodes("a", "b", "c"), c.older, c.younger))).Of(vip)
 			if a.Node != c.want || a.Unreached(c.older).Text != "" || (a.Unreached(c.younger).Text != "") != c.unreached {
@@ -99,11 +98,34 @@ func TestWhichNodeAnnouncesASharedAddress(t *testing.T) {
 	}
 }
 
+func TestAnotherNamespaceCannotMoveASharedAddress(t *testing.T) {
+	all, older := nodes("a", "b", "c"), sharer(80, model.TCP, "a", "b", "c")
+	want := announce.New(heard(snapshot(pools(), all, older))).Of(vip).Node
+	for _, host := range []string{"a", "b", "c"} {
+		younger := sharer(81, model.TCP, host)
+		younger.Name.Namespace = "other"
+		if got := announce.New(heard(snapshot(pools(), all, older, younger))).Of(vip).Node; got != want {
+			t.Errorf("a pod on %s moves the address from %s to %s", host, want, got)
+		}
+	}
+}
+
+func TestAYoungerServiceKeepsNoAddressOnANodeThatLeaves(t *testing.T) {
+	all := []*model.Node{node("a", leaving), node("b")}
+	s := heard(snapshot(pools(), all, sharer(80, model.TCP, "a", "b"), sharer(81, model.TCP, "a")))
+	if a := announce.New(s).Of(vip); a.Node != "b" || reasons(a)[0] != "a: "+announce.NodeLeaving.String() {
+		t.Errorf("%s announces; reasons: %q", a.Node, reasons(a))
+	}
+}
+
 func TestAFallbackOfDirectServerReturnIsReportedForTheYoungerService(t *testing.T) {
 	older, younger := direct(sharer(80, model.TCP, "a")), direct(sharer(81, model.TCP, "b"))
-	s := heard(snapshot(pools(), nodes("a", "b"), older, younger), func(p *model.Peer) { p.Spreads = false })
-	if a := announce.New(s).Of(vip); a.Node != "a" || a.Unreached(younger).Text == "" {
-		t.Errorf("%s announces; the younger Service is told %q", a.Node, a.Unreached(younger))
+	for _, unable := range []string{"a", "b"} {
+		s := heard(snapshot(pools(), nodes("a", "b"), older, younger),
+			only(unable, func(p *model.Peer) { p.Spreads = false }))
+		if a := announce.New(s).Of(vip); a.Node != "a" || a.Unreached(younger).Text == "" {
+			t.Errorf("without %s: %s announces; the younger Service is told %q", unable, a.Node, a.Unreached(younger))
+		}
 	}
 }
 
@@ -132,6 +154,7 @@ func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 	all := []*model.Node{node("a", atEdge), node("b", atEdge), node("c"), node("d")}
 	web := func(hosts ...string) *model.Service { return direct(sharer(80, model.TCP, hosts...)) }
 	silent := func(p *model.Peer) { p.State = model.PeerSilent }
+	deaf := func(p *model.Peer) { p.HeardAll = false }
 	unable := func(p *model.Peer) { p.Spreads = false }
 	for _, c := range []struct {
 		name    string
@@ -146,6 +169,8 @@ func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 		{"the pod's node cannot receive them", web("c"), []func(*model.Peer){only("c", unable)}, ""},
 		{"without direct server return", sharer(80, model.TCP, "c"), nil, ""},
 		{"any agent is older", web("c"), []func(*model.Peer){only("d", olderAgent)}, ""},
+		{"no agent has heard all others", web("c"), []func(*model.Peer){deaf}, ""},
+		{"only one has not", web("c"), []func(*model.Peer){only("a", deaf)}, "ab"},
 		{"the older agent is gone", web("c"), []func(*model.Peer){only("d", olderAgent), only("d", silent)}, "ab"},
 	} {
 		got := announce.New(heard(snapshot(edgePools(), all, c.service), c.peers...)).Of(vip).Node
@@ -153,10 +178,17 @@ func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 			t.Errorf("%s: %q announces, want one of %q", c.name, got, c.want)
 		}
 	}
+}
 
-	s := heard(snapshot(edgePools(), all, web("c")))
-	if got := announce.New(s.WithPeers(s.Peers[:3])).Of(vip).Node; got != "" {
-		t.Errorf("%s announces, although the agent of d was never heard", got)
+func TestWhyNoEdgeNodeAnnounces(t *testing.T) {
+	s := snapshot(edgePools(), []*model.Node{node("a", atEdge), node("b")}, direct(sharer(80, model.TCP, "b")))
+	for want, edit := range map[announce.Reason]func(*model.Peer){
+		announce.NoSpreading: func(p *model.Peer) { p.Spreads = false },
+		announce.OlderAgents: olderAgent,
+	} {
+		if got := reasons(announce.New(heard(s, edit)).Of(vip)); got[0] != "a: "+want.String() {
+			t.Errorf("reasons %q, want %s", got, want)
+		}
 	}
 }
 

@@ -26,15 +26,21 @@ func sharing(s, o *model.Service, addr netip.Addr) model.Finding {
 		}
 	}
 
+	younger := s
+	if s.CompareAge(o) < 0 {
+		younger = o
+	}
+
 	switch {
 	case backends(s) == backends(o):
 	case !s.DirectReturn || !o.DirectReturn:
 		return problemf("can't share %q with %s", addr, o.Name).
-			Fixf("with externalTrafficPolicy Local, both need that policy, and the same selector or the annotation %s",
-				model.DirectAnnotation)
-	case !s.SpreadsAllPorts() && !o.SpreadsAllPorts():
-		return problemf("can't share %q with %s, because both have UDP or SCTP ports, and only one of them can have "+
-			"its pod on the announcing node", addr, o.Name).Fixf(chooseAnother + ", or use the same selector")
+			Fixf("with externalTrafficPolicy Local, both need that policy, and the same selector or direct server "+
+				"return (%s=true, without session affinity)", model.DirectAnnotation)
+	case !younger.SpreadsAllPorts():
+		return problemf("can't share %q with %s, because the UDP or SCTP ports of %s would get no traffic: only the "+
+			"oldest Service has a pod on the announcing node", addr, o.Name, younger.Name).
+			Fixf(chooseAnother + ", or create the Service with these ports first")
 	}
 	return model.Finding{}
 }

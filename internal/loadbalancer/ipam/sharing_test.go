@@ -27,13 +27,13 @@ func TestWhichServicesOfPolicyLocalShareAnAddress(t *testing.T) {
 		{"the same, with policy Cluster", edits{samePods, cluster}, edits{elsewhere}, shared, ""},
 		{"the same, on request", edits{samePods}, edits{elsewhere, asks(shared)}, shared, ""},
 		{"the same, as an existing pair", edits{samePods}, edits{elsewhere, has(shared)}, shared, ""},
-		{"other pods", nil, edits{asks(shared)}, "", "the same selector or the annotation minato.io/direct-server-return"},
+		{"other pods", nil, edits{asks(shared)}, "", "the same selector or direct server return"},
 		{"direct server return", edits{direct}, nil, shared, ""},
 		{"only for one", nil, edits{direct}, own, ""},
 		{"in two namespaces", edits{direct}, edits{elsewhere}, own, ""},
 		{"in two namespaces, on request", edits{direct}, edits{elsewhere, asks(shared)}, shared, ""},
-		{"one with UDP", edits{direct}, edits{udp}, shared, ""},
-		{"both with UDP", edits{direct, udp}, edits{asks(shared)}, "", "both have UDP or SCTP ports"},
+		{"the older with UDP", edits{direct, udp}, edits{port(81)}, shared, ""},
+		{"the younger with UDP", edits{direct}, edits{udp, asks(shared)}, "", "ports of default/b would get no traffic"},
 	} {
 		older := balancer("a", append(edits{shares("key"), local, has(shared)}, c.both...)...)
 		younger := balancer("b", append(append(edits{shares("key"), local, port(81)}, c.both...), c.younger...)...)

@@ -105,7 +105,8 @@ func (a *agent) members() func() []heartbeat.Member {
 		l := &list{of: s}
 		for n := range s.Nodes() {
 			if len(n.Addrs) > 0 {
-				l.all = append(l.all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], Away: !n.Ready})
+				l.all = append(l.all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], Away: !n.Ready,
+					NoAgent: s.LacksAgent(n.Name)})
 			}
 			if len(l.all) > model.MaxHeartbeatNodes {
 				l.all = nil

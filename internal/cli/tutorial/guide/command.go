@@ -11,8 +11,8 @@ import (
 	"minato/internal/cli/tutorial"
 )
 
-// commandTimeout ends any command that hangs. It is long, because some commands wait for an image to be pulled. Requests
-// have a short timeout of their own, in the lessons.
+// commandTimeout ends any command that hangs. It is long, because some commands wait for an image to be pulled.
+// Requests have a short timeout of their own, in the lessons.
 const commandTimeout = 5 * time.Minute
 
 // errTimeout means that a command has not ended within commandTimeout.

@@ -91,6 +91,21 @@ func (lb Balancers) Unreachable(s *model.Service, a *announce.Announcement) (why
 	return "", nil, false
 }
 
+// Unreached says why the node that announces a shared address does not lead to a frontend's pods. It is zero if the
+// node does, or if that is not known.
+func (lb Balancers) Unreached(s *model.Service, f model.Frontend, a *announce.Announcement) model.Finding {
+	if !lb.KnowsSpreading(s) {
+		return model.Finding{}
+	}
+	return a.UnreachedOnLAN(s, f)
+}
+
+// KnowsSpreading reports whether it is known that a Service's connections are passed to other nodes, or are not. With
+// direct server return, only the heartbeats say that.
+func (lb Balancers) KnowsSpreading(s *model.Service) bool {
+	return !s.DirectReturn || len(lb.Snapshot.Peers) > 0
+}
+
 // usualLAN is the length of most prefixes of IPv4. The API does not have those of the nodes.
 const usualLAN = 24
 
@@ -108,9 +123,10 @@ func (lb Balancers) unannounced(s *model.Service, a *announce.Announcement) (why
 			"the pool", a.Pool))
 	case s.ExternalTrafficPolicy == model.Local:
 		advice = append(advice, "set externalTrafficPolicy: Cluster, so that every ready node can announce it")
-		if slices.ContainsFunc(a.LeftOut(), func(l announce.LeftOut) bool { return l.Reason == announce.NotSelected }) {
-			advice = append(advice, "a selected node without a pod announces it only with "+model.DirectAnnotation+
-				"=true, and if all agents are up to date and send heartbeats")
+		unselected := func(l announce.LeftOut) bool { return l.Reason == announce.NotSelected }
+		if !s.DirectReturn && slices.ContainsFunc(a.LeftOut(), unselected) {
+			advice = append(advice, "or annotate it with "+model.DirectAnnotation+"=true, so that a selected node "+
+				"without a pod can announce it")
 		}
 	}
 	if !lb.Foreign || lb.Snapshot.AgentsKnown() {

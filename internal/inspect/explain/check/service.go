@@ -168,8 +168,8 @@ func (c *serviceCheck) sharedAddress(s *model.Service, a *announce.Announcement)
 	if f.Text == "" {
 		return
 	}
-	heartbeatsUnknown := s.DirectReturn && len(c.Snapshot.Peers) == 0 // they say whether the node passes packets on
-	c.found(f.Code, severityOf(!heartbeatsUnknown), "Service", s.Name, "spec.externalTrafficPolicy", f.Text, f.Fix)
+	certain := c.Balancers().KnowsSpreading(s)
+	c.found(f.Code, severityOf(certain), "Service", s.Name, "spec.externalTrafficPolicy", f.Text, f.Fix)
 }
 
 // routedBalancer checks an address with routes. It is broken only if neither BGP nor the LAN leads to it.

@@ -168,6 +168,12 @@ func (t *trace) announcer(s *model.Service, f model.Frontend, a *announce.Announ
 		t.r.Blame(t.Diagnose(s, &f, t.endpoints, t.r))
 		return nil
 	}
+	if dark := t.Balancers().Unreached(s, f, a); dark.Text != "" {
+		t.r.Drop(dark.Code, "%s", dark.Text)
+		t.r.Advice = append(t.r.Advice, dark.Fix)
+		return nil
+	}
+
 	why, advice, certain := t.Balancers().Unreachable(s, a)
 	switch {
 	case certain || why != "" && t.routesKnown():

@@ -66,11 +66,11 @@ type Applier struct {
 	asking    map[model.ServiceName]bool // for direct server return
 	plan      *announce.Plan             // nil while no Service asks
 	addresses map[netip.Addr]address
-	inherited bool      // the rules are still those of the last process
-	hearing   time.Time // since when this process has the heartbeats for itself
-	listed    time.Time // when the links were read
-	relinked  bool      // they have changed since the last plan
-	blocked   string    // the obstacle of the Path, as of the last plan
+	inherited bool            // the rules are still those of the last process
+	hearing   time.Time       // since when this process has the heartbeats for itself
+	listed    time.Time       // when the links were read
+	relinked  bool            // they have changed since the last plan
+	blocked   *pass.Obstacles // of the Path, as of the last plan
 	retired   bool
 	failure   error
 }
@@ -80,7 +80,7 @@ type address struct {
 	spreads  []announce.Spread
 	hops     []*hops          // of each spread
 	wanted   []netip.AddrPort // the ports that it would spread without an obstacle of the Path
-	obstacle string           // why it is served as with plain Local
+	obstacle string           // why some or all ports are served as with plain Local
 	warning  string           // the last Event
 }
 
@@ -204,7 +204,7 @@ func (a *Applier) follow(next *model.Snapshot) {
 	a.plan = old.Next(next)
 	changed := map[netip.Addr]bool{}
 	a.plan.Diff(old, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })
-	blocked := a.cfg.Path.Obstacle()
+	blocked := a.cfg.Path.Obstacles()
 	if a.plan.NodesChanged() || a.relinked || blocked != a.blocked {
 		a.blocked = blocked
 		for addr := range a.addresses {
@@ -237,10 +237,16 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 			}
 		}
 		a.cfg.Path.Need()
-		now.obstacle = a.blocked
+		now.obstacle = a.blocked.Node
 	}
 	if now.obstacle == "" {
-		now.spreads = planned.Spreads(f.subnets)
+		for _, s := range planned.Spreads(f.subnets) {
+			if blocked := a.blocked.At(s.At); blocked != "" {
+				now.obstacle = cmp.Or(now.obstacle, blocked)
+			} else {
+				now.spreads = append(now.spreads, s)
+			}
+		}
 	}
 
 	for _, s := range now.spreads {
@@ -315,5 +321,5 @@ func (a *Applier) Observe(context.Context) (differs bool, err error) {
 		}
 		differs = differs || f.have == nil
 	}
-	return differs || a.relinked || a.blocked != a.cfg.Path.Obstacle(), nil
+	return differs || a.relinked || a.blocked != a.cfg.Path.Obstacles(), nil
 }

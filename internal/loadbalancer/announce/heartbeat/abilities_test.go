@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"minato/internal/model"
 )
 
 func TestAnAgentJoinsDirectServerReturnWithMessagesOfVersion2(t *testing.T) {
@@ -27,12 +29,43 @@ func TestAnAgentJoinsDirectServerReturnWithMessagesOfVersion2(t *testing.T) {
 		}
 		for _, h := range agents {
 			if p := h.reported.Peers; len(p) != 2 || p[0].Spreads != joined || p[1].Spreads ||
-				!p[0].ElectionV2 || !p[1].ElectionV2 {
+				!p[0].ElectionV2 || !p[1].ElectionV2 || !p[0].HeardAll || !p[1].HeardAll {
 				t.Errorf("joined %t: %s has %+v", joined, h.cfg.Self.Name, p)
 			}
 		}
 		if sent := out[all[1].Addr]; sent[len(magic)] != 2 || len(sent) != header+len("a")+32 {
 			t.Errorf("joined %t: an older agent cannot read %x", joined, sent)
+		}
+	}
+}
+
+func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
+	const older, current = firstNumber, firstNumber | electionBit
+	for _, c := range []struct {
+		name   string
+		other  Member
+		number uint64 // of its last message; 0: it was never heard
+		state  model.PeerState
+		want   bool
+	}{
+		{"a current agent", Member{}, current, model.PeerFit, true},
+		{"an older one", Member{}, older, model.PeerNew, false},
+		{"an older one that is gone", Member{}, older, model.PeerStopped, true},
+		{"one that was never heard", Member{}, 0, 0, false},
+		{"a node that is NotReady", Member{Away: true}, 0, 0, true},
+		{"a node without an agent", Member{NoAgent: true}, 0, 0, true},
+	} {
+		self := Member{Name: "a"}
+		h, peers := New(Config{Self: self}), []model.Peer{{NodeName: "a"}}
+		c.other.Name = "b"
+		if c.number != 0 {
+			h.guard("b").number = c.number
+			peers = append(peers, model.Peer{NodeName: "b", State: c.state})
+		}
+
+		h.addAbilities(peers, []Member{self, c.other})
+		if peers[0].HeardAll != c.want {
+			t.Errorf("%s: %t", c.name, peers[0].HeardAll)
 		}
 	}
 }

@@ -34,8 +34,9 @@
 //
 // While a link of the sender is down, the version is 3, and a zero byte and model.LANLinks as JSON follow the name.
 // Older agents would discard such a message. So only those get it whose own numbers have the highest bit set. The next
-// bit says that the sender takes part in direct server return. Numbers must grow, so a sender that clears it begins a
-// new session. The third bit says that the sender knows the second version of the election (package announce).
+// bit says that the sender takes part in direct server return. The third says that it knows the second version of the
+// election (package announce), and the fourth that it has heard all agents say so. Numbers must grow, so a sender that
+// clears a bit begins a new session.
 //
 // A message is accepted if it comes from the address and port of the member that it names, has the right signature, and
 // is new: it echoes the receiver's session, and its number is greater than the last one. So a recorded message is
@@ -79,9 +80,10 @@ const (
 
 // Member is an agent that sends heartbeats.
 type Member struct {
-	Name string
-	Addr netip.Addr
-	Away bool // the API knows that it is down, so its silence does not count
+	Name    string
+	Addr    netip.Addr
+	Away    bool // the API knows that it is down, so its silence does not count
+	NoAgent bool // the API knows no ready agent on its node
 }
 
 // Membership is which agents are alive, as one agent sees it.
@@ -161,8 +163,8 @@ func (h *Heartbeat) Pause(paused bool) {
 	h.paused = paused
 }
 
-// Unfit reports whether other nodes may have taken over this node's addresses. Unlike the Membership, it is true as soon
-// as the process runs again after a stall.
+// Unfit reports whether other nodes may have taken over this node's addresses. Unlike the Membership, it is true as
+// soon as the process runs again after a stall.
 func (h *Heartbeat) Unfit() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -235,7 +237,7 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	}
 	now := h.hearing.judge(h.now(), to)
 	h.addLinks(now.Peers)
-	h.addAbilities(now.Peers)
+	h.addAbilities(now.Peers, to)
 	changed := !slices.Equal(now.Peers, h.reported.Peers) || now.Connected != h.reported.Connected ||
 		now.Doubtful != h.reported.Doubtful
 	h.reported = now

@@ -31,6 +31,7 @@ const (
 	firstNumber = 1 << 63 // agents that know only version 2 count from 0
 	spreadsBit  = 1 << 62 // of the number; see model.Peer.Spreads
 	electionBit = 1 << 61 // of the number; see model.Peer.ElectionV2
+	heardAllBit = 1 << 60 // of the number; see model.Peer.HeardAll
 )
 
 // readsLinks reports whether the sender of the message with a number understands version 3.

@@ -26,35 +26,44 @@ const (
 // acceptedKey is the key of that element.
 func acceptedKey() []byte { return nfnl.Number(probePriority) }
 
-// probeFirewall returns an obstacle if a firewall drops the copies of packets for a port.
-func (p *Path) probeFirewall(link lan.Link, to netip.AddrPort) (obstacle string, err error) {
-	f := nfnl.FamilyOf(to.Addr())
+// probeFirewall returns those ports of one IP family for which a firewall drops the copies.
+func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []netip.AddrPort, err error) {
+	f := nfnl.FamilyOf(ports[0].Addr())
 	if err := p.ensureProbeTable(f); err != nil {
-		return "", err
+		return nil, err
+	}
+	accepted, err := p.acceptedProbes(f)
+	if err != nil {
+		return nil, err
 	}
 
-	before, err := p.acceptedProbes(f)
-	if err != nil {
-		return "", err
-	}
-	err = p.netns.Do(func() error { return sendProbe(link.Name, to) })
-	if errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EADDRNOTAVAIL) {
-		return "", nil // unlike a copy, the probe needs a route and a source address
-	}
-	if err != nil {
-		return "", err
-	}
-	after, err := p.acceptedProbes(f)
-	if err != nil || after != before {
-		return "", err
-	}
+	for _, to := range ports {
+		err := p.netns.Do(func() error { return sendProbe(link.Name, to) })
+		if errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EADDRNOTAVAIL) {
+			continue // unlike a copy, the probe needs a route and a source address
+		}
+		if err != nil {
+			return nil, err
+		}
 
+		before := accepted
+		if accepted, err = p.acceptedProbes(f); err != nil {
+			return nil, err
+		}
+		if accepted == before {
+			dropped = append(dropped, to)
+		}
+	}
+	return dropped, nil
+}
+
+func firewallObstacle(link lan.Link, to netip.AddrPort) string {
 	iptables := "iptables"
-	if f == nfnl.IPv6 {
+	if to.Addr().Is6() {
 		iptables = "ip6tables"
 	}
-	return fmt.Sprintf("its firewall drops untracked packets in the chain OUTPUT; accept them, as with "+
-		"`%s -I OUTPUT -o %s -m conntrack --ctstate UNTRACKED -j ACCEPT`", iptables, link.Name), nil
+	return fmt.Sprintf("its firewall drops untracked packets in the chain OUTPUT, such as those to port %d; accept "+
+		"them, as with `%s -I OUTPUT -o %s -m conntrack --ctstate UNTRACKED -j ACCEPT`", to.Port(), iptables, link.Name)
 }
 
 func (p *Path) ensureProbeTable(f nfnl.Family) error {

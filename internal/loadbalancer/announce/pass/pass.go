@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -31,7 +32,7 @@ const (
 	tableName = "minato-pass"
 
 	checkInterval = 5 * time.Second
-	maxProbes     = 16 // ports that are tried in one check
+	maxProbes     = 256 // ports that are tried in one check
 )
 
 // Config is what a Path works with.
@@ -40,9 +41,26 @@ type Config struct {
 	Commit func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
 	// SetSpreads tells the other nodes whether they may pass packets to this one. It is nil without heartbeats.
 	SetSpreads func(bool)
-	Report     func(obstacle string) // is called when the result of Obstacle changes; it may be nil
+	Report     func(obstacle string) // is called when Obstacles.Node changes; it may be nil
 	Log        *slog.Logger
 }
+
+// Obstacles says why the node would drop packets that it passes on, and what helps. It is immutable.
+type Obstacles struct {
+	Node  string // concerns all ports; empty if nothing does
+	ports map[port]string
+}
+
+// port stands for all addresses of an IP family, because firewalls tell ports apart more often than addresses.
+type port struct {
+	ipv6   bool
+	number uint16
+}
+
+func portOf(at netip.AddrPort) port { return port{at.Addr().Is6(), at.Port()} }
+
+// At returns the obstacle for the packets to one TCP port; empty if there is none.
+func (o *Obstacles) At(at netip.AddrPort) string { return cmp.Or(o.Node, o.ports[portOf(at)]) }
 
 // Path is the way on which a node's copies leave it. Its methods may be called from any goroutine.
 type Path struct {
@@ -54,9 +72,9 @@ type Path struct {
 	checking sync.Mutex
 	users    []func() []netip.AddrPort
 
-	mu       sync.Mutex
-	joined   bool
-	obstacle string
+	mu        sync.Mutex
+	joined    bool
+	obstacles *Obstacles
 }
 
 // New returns a Path that has no obstacle until it is checked.
@@ -69,7 +87,7 @@ func New(cfg Config) (*Path, error) {
 	if cfg.Commit == nil {
 		cfg.Commit = conn.Commit
 	}
-	return &Path{cfg: cfg, netns: ns, conn: conn, needed: wake.New()}, nil
+	return &Path{cfg: cfg, netns: ns, conn: conn, needed: wake.New(), obstacles: &Obstacles{}}, nil
 }
 
 // Close leaves the rules in the kernel, so that connections go on.
@@ -101,28 +119,29 @@ func (p *Path) Join() {
 // tellPeers needs the mutex.
 func (p *Path) tellPeers() {
 	if p.cfg.SetSpreads != nil {
-		p.cfg.SetSpreads(p.joined && p.obstacle == "")
+		p.cfg.SetSpreads(p.joined && p.obstacles.Node == "")
 	}
 }
 
-// Obstacle says why the node would drop the packets that it passes on, and what helps. It is empty if nothing does.
-func (p *Path) Obstacle() string {
+// Obstacles returns the result of the last check. It is the same pointer until that changes.
+func (p *Path) Obstacles() *Obstacles {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.obstacle
+	return p.obstacles
 }
 
-func (p *Path) setObstacle(obstacle string) {
+func (p *Path) setObstacles(found *Obstacles) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if obstacle == p.obstacle {
+	old := p.obstacles
+	if found.Node == old.Node && maps.Equal(found.ports, old.ports) {
 		return
 	}
 
-	p.obstacle = obstacle
+	p.obstacles = found
 	p.tellPeers()
-	if p.cfg.Report != nil {
-		p.cfg.Report(obstacle)
+	if p.cfg.Report != nil && found.Node != old.Node {
+		p.cfg.Report(found.Node)
 	}
 }
 
@@ -155,53 +174,64 @@ func (p *Path) Check() (inUse bool) {
 		ports = append(ports, user()...)
 	}
 	if len(ports) == 0 {
-		p.setObstacle("")
+		p.setObstacles(&Obstacles{})
 		if err := Remove(p.netns, p.cfg.Commit); err != nil {
 			p.cfg.Log.Warn("cannot remove the nftables table "+tableName, "error", err)
 		}
 		return false
 	}
 
-	obstacle, err := p.findObstacle(ports)
+	found, err := p.findObstacles(ports)
 	if err != nil {
 		p.cfg.Log.Warn("cannot check whether packets can be passed to other nodes", "error", err)
 		return true
 	}
-	p.setObstacle(obstacle)
+	p.setObstacles(found)
 	return true
 }
 
-func (p *Path) findObstacle(ports []netip.AddrPort) (obstacle string, err error) {
-	// Firewalls tell ports apart more often than addresses, so each port number is tried once.
-	byPort := func(a, b netip.AddrPort) int {
-		return cmp.Or(cmp.Compare(a.Port(), b.Port()), model.CompareBool(a.Addr().Is6(), b.Addr().Is6()))
-	}
-	slices.SortFunc(ports, func(a, b netip.AddrPort) int { return cmp.Or(byPort(a, b), a.Compare(b)) })
-	ports = slices.CompactFunc(ports, func(a, b netip.AddrPort) bool { return byPort(a, b) == 0 })
-	ports = ports[:min(len(ports), maxProbes)]
-
+func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 	links, err := lan.Links(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 
+	found := &Obstacles{ports: map[port]string{}}
 	var used []lan.Link
-	for _, to := range ports {
-		own := p.cfg.Node.Addr(to.Addr().Is6())
+	for _, own := range []netip.Addr{p.cfg.Node.Addr(false), p.cfg.Node.Addr(true)} {
+		ports := samples(all, own.Is6())
 		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.Owns(own) })
-		if i < 0 {
-			continue // the users pass nothing on then
+		if i < 0 || len(ports) == 0 {
+			continue // the users pass nothing on
 		}
-		if !slices.ContainsFunc(used, func(l lan.Link) bool { return l.Owns(own) }) {
-			used = append(used, links[i])
+		link := links[i]
+		if len(used) == 0 || used[0].Index != link.Index {
+			used = append(used, link)
 		}
 
-		obstacle, err := p.probeFirewall(links[i], to)
-		if obstacle != "" || err != nil {
-			return obstacle, err
+		dropped, err := p.probeFirewall(link, ports)
+		if err != nil {
+			return nil, err
+		}
+		for _, at := range dropped {
+			found.ports[portOf(at)] = firewallObstacle(link, at)
+		}
+		if len(dropped) == len(ports) { // otherwise one Service could take the node away from all others
+			found.Node = cmp.Or(found.Node, firewallObstacle(link, dropped[0]))
 		}
 	}
-	return p.cureQueues(used)
+
+	queue, err := p.cureQueues(used)
+	found.Node = cmp.Or(found.Node, queue)
+	return found, err
+}
+
+// samples returns one address for each port of an IP family, from the lowest port on.
+func samples(all []netip.AddrPort, ipv6 bool) []netip.AddrPort {
+	some := slices.DeleteFunc(slices.Clone(all), func(at netip.AddrPort) bool { return at.Addr().Is6() != ipv6 })
+	slices.SortFunc(some, func(a, b netip.AddrPort) int { return cmp.Or(cmp.Compare(a.Port(), b.Port()), a.Compare(b)) })
+	some = slices.CompactFunc(some, func(a, b netip.AddrPort) bool { return a.Port() == b.Port() })
+	return some[:min(len(some), maxProbes)]
 }
 
 // ensureTable writes a table unless the kernel has it with all its rules. stamp is the table's comment.

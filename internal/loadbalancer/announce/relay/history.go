@@ -83,8 +83,8 @@ func historyOf(elements []element, self string, names map[netip.Addr]string) his
 // silence says since when other nodes may be dead.
 type silence map[string]time.Time
 
-// next returns the silence as of a snapshot, and the nodes that have been silent for longer than model.StallGrace. These
-// may have rebooted, even if they are heard again.
+// next returns the silence as of a snapshot, and the nodes that have been silent for longer than model.StallGrace.
+// These may have rebooted, even if they are heard again.
 func (old silence) next(s *model.Snapshot, self string, now time.Time) (silent silence, gone []string) {
 	for node, since := range old {
 		if now.Sub(since) >= model.StallGrace {

@@ -73,8 +73,8 @@ type Relay struct {
 	plan      *announce.Plan
 	moved     map[netip.Addr]*address
 	silence   silence
-	obstacle  string // of the Path, as of the last snapshot
-	inherited bool   // the tables are still those of the last process
+	obstacles *pass.Obstacles // of the Path, as of the last snapshot
+	inherited bool            // the tables are still those of the last process
 }
 
 // address is a load balancer address that has moved.
@@ -150,7 +150,7 @@ func (r *Relay) follow(next *model.Snapshot) {
 		r.inherit(next)
 	}
 
-	plan, obstacle := r.plan.Next(next), r.cfg.Path.Obstacle()
+	plan, obstacles := r.plan.Next(next), r.cfg.Path.Obstacles()
 	changed := map[netip.Addr]bool{}
 	plan.Diff(r.plan, func(addr netip.Addr, old, now *announce.Announcement) {
 		if r.moved[addr] == nil && old != nil && now != nil && old.Node != "" && old.Node != now.Node {
@@ -165,14 +165,14 @@ func (r *Relay) follow(next *model.Snapshot) {
 	})
 
 	var gone []string
-	if plan.NodesChanged() || obstacle != r.obstacle {
+	if plan.NodesChanged() || obstacles != r.obstacles {
 		r.silence, gone = r.silence.next(next, r.cfg.Node, r.now())
 		for addr := range r.moved {
 			changed[addr] = true
 		}
 	}
 
-	r.obstacle = obstacle
+	r.obstacles = obstacles
 	for addr := range changed {
 		r.update(next, addr, plan.Of(addr), gone)
 	}
@@ -257,14 +257,20 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 	if order := a.history.order(s.Peers, r.silence); !slices.Equal(order, a.order) {
 		a.order, a.settled = order, r.now().Add(r.silence.settleTime(order))
 	}
-	if r.obstacle == "" {
-		r.tables.set(addr, append(stored, r.elements(s, planned, a)...))
-		return
+
+	// A port with an obstacle of its own does not end the relay for the others.
+	obstacle, relayed := r.obstacles.Node, len(a.ports) == 0 && r.obstacles.Node == ""
+	for _, at := range a.ports {
+		obstacle = cmp.Or(obstacle, r.obstacles.At(at))
+		relayed = relayed || r.obstacles.At(at) == ""
+	}
+	if relayed {
+		stored = append(stored, r.elements(s, planned, a)...)
 	}
 	r.tables.set(addr, stored)
-	if planned.Node == r.cfg.Node {
-		r.cfg.Warn(planned.Services, fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node,
-			r.obstacle))
+
+	if obstacle != "" && planned.Node == r.cfg.Node {
+		r.cfg.Warn(planned.Services, fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node, obstacle))
 	}
 }
 
