@@ -83,13 +83,13 @@ func (w *world) doomOf(c *conn, p *pod, entry *boot, at time.Time) fate {
 
 	switch {
 	case happened(entry.killed):
-		f := w.afterDeath("its entry node died", entry, s.deadEntryDeadline(entry))
+		f := afterDeath("its entry node died", entry, s.deadEntryDeadline(entry))
 		if !f.deadline.IsZero() {
 			f.deadline = later(f.deadline, w.lastChange(s).Add(doubt))
 		}
 		return f
 	case happened(p.boot.killed):
-		return w.afterDeath("its pod's node died", p.boot, s.deadPodDeadline(p.boot))
+		return afterDeath("its pod's node died", p.boot, s.deadPodDeadline(p.boot))
 	case happened(p.exited):
 		return doomed("its pod exited", p.exited, p.exited.Add(doubt))
 	case s.drainTimeout > 0 && happened(p.terminating) && happened(p.terminating.Add(s.drainTimeout)):
@@ -100,12 +100,7 @@ func (w *world) doomOf(c *conn, p *pod, entry *boot, at time.Time) fate {
 
 // afterDeath returns the fate of a connection through a dead node. Once the node is back, no node knows the
 // connection, and it is reset when the nodes agree.
-func (w *world) afterDeath(excuse string, b *boot, deadline time.Time) fate {
-	// An agent that the machine has held up starts to count the silence of other nodes anew.
-	if resumed := w.lan.lastResumed(); !deadline.IsZero() && resumed.After(b.killed) {
-		deadline = deadline.Add(resumed.Sub(b.killed))
-	}
-
+func afterDeath(excuse string, b *boot, deadline time.Time) fate {
 	if !b.rebooted.IsZero() {
 		deadline = time.Time{}
 		if !b.replaced.IsZero() {
@@ -305,7 +300,7 @@ func (w *world) checkUDP(c *conn, state connState) {
 	if p.boot.killed.IsZero() || w.hasPreviousAgents() {
 		return
 	}
-	f := w.afterDeath("its pod's node died", p.boot, p.boot.killed.Add(detection+grace))
+	f := afterDeath("its pod's node died", p.boot, p.boot.killed.Add(detection+grace))
 	if w.outlives(c, f) {
 		w.t.Errorf("a UDP flow should have moved at %s, because %s: %s", clock(f.deadline), f.excuse, c)
 	}
