@@ -157,7 +157,7 @@ func (w *world) compare(s *model.Snapshot, fresh netns.NS) (err error) {
 	defer seen.Close()
 	frontends(s, func(svc *model.Service, f model.Frontend, k nftables.Key) {
 		verdict, to := want(s, svc, f, k)
-		k.Addr = nftables.Addrs(f, s.Node)[0]
+		k.Addr = nftables.Addrs(svc, f, s.Node)[0]
 		got, ok := seen.Lookup(k)
 		slices.SortFunc(got.Endpoints, netip.AddrPort.Compare)
 		if !ok || got.Verdict != verdict || !slices.Equal(got.Endpoints, to) {
@@ -215,7 +215,7 @@ func (w *world) try(o *objects, s *model.Snapshot) {
 	}
 	verdict, endpoints := want(s, to.svc, to.f, to.k)
 	key := to.k
-	key.Addr = nftables.Addrs(to.f, s.Node)[0]
+	key.Addr = nftables.Addrs(to.svc, to.f, s.Node)[0]
 	if f, _, ok := nftables.PlanService(to.svc, s.Node, false).Frontend(key); ok && len(f.Sources) > 0 &&
 		!slices.ContainsFunc(f.Sources, func(p netip.Prefix) bool { return p.Contains(from) }) {
 		verdict, endpoints = model.Drop, nil
