@@ -286,4 +286,3 @@ func (a *allocator) conflict(r *request, addr netip.Addr, p *model.Pool) model.F
 	}
 	return model.Finding{}
 }
-

@@ -16,6 +16,35 @@ import (
 // for more hops.
 const maxHistory = 4
 
+// address is a load balancer address that has moved.
+type address struct {
+	history history
+	guessed string           // a node in history that this one has not seen as the announcer
+	order   []string         // see history.order
+	settled time.Time        // when all nodes should have that order
+	ports   []netip.AddrPort // of TCP; nil unless there are two nodes in history
+}
+
+// record brings the history up to date. gone has the nodes that have been silent for too long to have connections.
+func (a *address) record(s *model.Snapshot, planned *announce.Announcement, gone []string) {
+	if planned.Node == a.guessed {
+		a.guessed = ""
+	}
+
+	a.history = slices.DeleteFunc(a.history, func(node string) bool {
+		// After a wrong guess, the node may have no rules to return a packet, so only its endpoint can reset the client.
+		if node == a.guessed && !planned.Forwards(node) {
+			return true
+		}
+		n := s.NodeNamed(node)
+		return n == nil || !n.Addr(planned.Addr.Is6()).IsValid() || slices.Contains(gone, node)
+	})
+
+	if planned.Node != "" {
+		a.history = a.history.with(planned.Node)
+	}
+}
+
 // history has the nodes that have announced an address, the latest first. Every node keeps its own from the moves that
 // it sees, so a node that has rebooted lacks the older ones.
 type history []string

@@ -77,15 +77,6 @@ type Relay struct {
 	inherited bool            // the tables are still those of the last process
 }
 
-// address is a load balancer address that has moved.
-type address struct {
-	history history
-	guessed string           // a node in history that this one has not seen as the announcer
-	order   []string         // see history.order
-	settled time.Time        // when all nodes should have that order
-	ports   []netip.AddrPort // of TCP; nil unless there are two nodes in history
-}
-
 // New makes a Relay. It goes on with what an earlier process has left in the kernel.
 func New(cfg Config) (*Relay, error) {
 	conn, err := nfnl.Open(cfg.Netns)
@@ -211,8 +202,7 @@ func (r *Relay) inherit(s *model.Snapshot) {
 	}
 }
 
-// update plans one address that has moved. planned is nil if no Service has it any more. gone has the nodes that have
-// been silent for too long to have connections.
+// update plans one address that has moved. planned is nil if no Service has it any more.
 func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Announcement, gone []string) {
 	if planned == nil {
 		delete(r.moved, addr)
@@ -221,20 +211,7 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 	}
 
 	a := r.moved[addr]
-	if planned.Node == a.guessed {
-		a.guessed = ""
-	}
-	a.history = slices.DeleteFunc(a.history, func(node string) bool {
-		// If the guess was wrong, the node may have no rules to return a packet, and only its endpoint can reset the client.
-		if node == a.guessed && !planned.Forwards(node) {
-			return true
-		}
-		n := s.NodeNamed(node)
-		return n == nil || !n.Addr(addr.Is6()).IsValid() || slices.Contains(gone, node)
-	})
-	if planned.Node != "" {
-		a.history = a.history.with(planned.Node)
-	}
+	a.record(s, planned, gone)
 
 	a.ports = nil
 	if len(a.history) < 2 {
@@ -258,20 +235,30 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 		a.order, a.settled = order, r.now().Add(r.silence.settleTime(order))
 	}
 
-	// A port with an obstacle of its own does not end the relay for the others.
-	obstacle, relayed := r.obstacles.Node, len(a.ports) == 0 && r.obstacles.Node == ""
-	for _, at := range a.ports {
-		obstacle = cmp.Or(obstacle, r.obstacles.At(at))
-		relayed = relayed || r.obstacles.At(at) == ""
-	}
+	obstacle, relayed := r.obstacleAt(a.ports)
 	if relayed {
 		stored = append(stored, r.elements(s, planned, a)...)
 	}
 	r.tables.set(addr, stored)
 
 	if obstacle != "" && planned.Node == r.cfg.Node {
-		r.cfg.Warn(planned.Services, fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node, obstacle))
+		text := fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node, obstacle)
+		r.cfg.Warn(planned.Services, text)
 	}
+}
+
+// obstacleAt returns the first obstacle at the ports of an address, and whether the other ports can still be relayed.
+func (r *Relay) obstacleAt(ports []netip.AddrPort) (obstacle string, relayed bool) {
+	if r.obstacles.Node != "" {
+		return r.obstacles.Node, false
+	}
+
+	relayed = len(ports) == 0 // then only datagrams are relayed
+	for _, at := range ports {
+		obstacle = cmp.Or(obstacle, r.obstacles.At(at))
+		relayed = relayed || r.obstacles.At(at) == ""
+	}
+	return obstacle, relayed
 }
 
 // elements returns this node's part of the way along the announcers of an address.
