@@ -129,6 +129,19 @@ func TestConnectionsSurviveACrashOfTheAnnouncerThatNoOtherNodeNotices(t *testing
 	expectAlive(t, "the restart", conns)
 }
 
+// After a pause of all machines, the nodes may disagree about the announcer for a moment.
+func TestConnectionsSurviveAMoveThatOnlyOneNodeHasSeen(t *testing.T) {
+	l := NewLAN(t, 3)
+	l.Set(l.plain("- r"), nil)
+	l.Set(l.plain("r t"), nil)
+	conns := l.Clients[0].open(t, 5)
+	l.Set(l.plain("t t r"), nil)
+
+	l.Nodes[2].Apply(l.Snapshot.With(func(e *model.Edit) { e.SetService(l.plain("t r t")) }))
+	l.Set(l.plain("t t r"), nil)
+	expectAlive(t, "a move to node2 and back", conns)
+}
+
 func TestClientsOfADeadAnnouncerAreResetAfterTheGracePeriod(t *testing.T) {
 	t.Parallel()
 	l := NewLAN(t, 2)

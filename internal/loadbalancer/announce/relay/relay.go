@@ -267,33 +267,31 @@ func (r *Relay) elements(s *model.Snapshot, planned *announce.Announcement, a *a
 
 	all := []element{{set: setMoved}, {set: setUnsettled, until: a.settled}}
 
-	// A node that has never announced the address goes on like the announcer, in case that one has guessed wrong.
-	position := slices.Index(a.order, r.cfg.Node)
-	announcer, later := a.order[0], a.order[max(position, 0)+1:]
-
-	_, announcerIsSilent := r.silence[announcer]
-	if position > 0 && planned.Node == announcer && !announcerIsSilent && !planned.Able(r.cfg.Node) {
-		all = append(all, element{set: setNow, node: addrOf(announcer)})
-	}
-
-	if len(later) > 0 {
-		next := later[0]
-		silentSince, silent := r.silence[next]
-		switch {
-		case silent:
-			all = append(all, stalled(planned, addrOf(next), silentSince)...)
-		case len(later) == 1 && stateOf(s.Peers, next) == model.PeerStopped:
-			// Without an agent, its rules do not know of the move, and would send the packet around in a circle.
-			return append(all, element{set: setLast, node: addrOf(next)})
-		default:
-			return append(all, element{set: setBefore, node: addrOf(next)})
-		}
-	}
-
+	announcer := a.order[0]
 	if announcer != r.cfg.Node {
 		all = append(all, element{set: setLast, node: addrOf(announcer)})
 	}
-	return all
+
+	_, announcerIsSilent := r.silence[announcer]
+	hasAnnounced := slices.Contains(a.order[1:], r.cfg.Node)
+	if hasAnnounced && planned.Node == announcer && !announcerIsSilent && !planned.Able(r.cfg.Node) {
+		all = append(all, element{set: setNow, node: addrOf(announcer)})
+	}
+
+	next := nextAfter(r.cfg.Node, a.order[1:])
+	if next == r.cfg.Node {
+		return all
+	}
+	if since, silent := r.silence[next]; silent {
+		return append(all, stalled(planned, addrOf(next), since)...)
+	}
+	return append(all, element{set: setBefore, node: addrOf(next)})
+}
+
+// nextAfter returns the earlier announcer to which a node sends a packet that it does not know. They form a ring, which
+// the packet follows until its hops are used up. So none is skipped if two nodes have seen the moves in another order.
+func nextAfter(node string, earlier []string) string {
+	return earlier[(slices.Index(earlier, node)+1)%len(earlier)]
 }
 
 // stalled returns an element for each TCP port, because the Services of an address may have different drain timeouts.

@@ -274,7 +274,7 @@ func TestANodeWhoseAgentIsGoneKeepsItsConnections(t *testing.T) {
 	r := l.relay(t)
 	apply(t, r, l.announcedBy("node1", model.PeerFit))
 	apply(t, r, l.announcedBy("node2", model.PeerStopped))
-	if got := relays(r); !slices.Equal(got, []string{setLast}) {
+	if got := relays(r); !slices.Equal(got, []string{setBefore}) {
 		t.Errorf("relays by %v", got)
 	}
 }
@@ -315,6 +315,6 @@ func TestTheTableOfTheLastReleaseIsAdoptedAndAFlushedOneRestored(t *testing.T) {
 	ask(t, c, "after the upgrade")
 
 	netnstest.Run(t, l.node2, "nft", "flush ruleset")
-	apply(t, r, l.announcedBy("node2", model.PeerStopped))
+	apply(t, r, l.announcedBy("node2", model.PeerSilent))
 	ask(t, c, "after the next change")
 }

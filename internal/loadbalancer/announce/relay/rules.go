@@ -19,7 +19,7 @@ const (
 	setUnsettled  = "unsettled"  // the order has just changed, so nodes may disagree; the elements expire
 	setBefore     = "before"     // the next node to ask for a connection
 	setStalled    = "stalled"    // address . port: the same, for a silent node; the elements expire
-	setLast       = "last"       // the node that resets a connection if it does not know it either
+	setLast       = "last"       // the announcer, whose endpoint resets a connection that no node knows
 	setNow        = "now"        // the announcer, for UDP datagrams that this node cannot serve
 	setAnnouncers = "announcers" // address . index: the history, for the next process; no rule reads it
 )
@@ -38,7 +38,9 @@ const (
 	hopsMask = 0b0111
 	entering = hopsMask // H at the node that got the packet from the client
 	walking  = 0b0100   // the bit of H that is set while further nodes may be asked
-	lastHop  = 0b0010   // H for the hop to the last node; it arrives without this bit
+	lastHop  = 0b0010   // H for the hop back to the announcer; it arrives without this bit
+	// Older agents go on lowering the TTL. Such a packet must not start anew, or it could circle forever.
+	usedUp = 0b1000_1000
 )
 
 // install writes the table of a family and its rules. If the table exists, it keeps its elements.
@@ -109,18 +111,18 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 
 	fromClient := slices.Concat(ttl.Lacks(pass.Relayed()), ttl.Set(pass.Relayed().Bits|entering))
 	mayWalk := ttl.Compare(walking, nfnl.NotEqual, 0)
-	doubt := ttl.SetBits(doubted, doubted)
+	doubt, inDoubt := ttl.SetBits(doubted, doubted), ttl.Compare(doubted, nfnl.NotEqual, 0)
 
+	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, usedUp), drop)
 	add("segments", "from the client", fromClient)
 	add("segments", "maybe only outside the window", nfnl.HasBits(state, nfnl.CtStateInvalid, nfnl.NotEqual), doubt)
 	add("segments", "nodes may disagree", lookUp(setUnsettled), doubt)
 	add("segments", "to the next node", mayWalk, lookUp(setBefore), send)
 	add("segments", "to a node that may be stalled", mayWalk, lookUp(setStalled), send)
-	add("segments", "in a circle, so the nodes disagree", ttl.Compare(walking|lastHop, nfnl.Equal, lastHop), doubt)
-	add("segments", "to the last node", ttl.Compare(walking|lastHop, nfnl.NotEqual, 0), lookUp(setLast),
+	add("segments", "not found, in doubt", inDoubt, lookUp(setLast), drop)
+	add("segments", "back to the announcer", ttl.Compare(walking|lastHop, nfnl.NotEqual, 0), lookUp(setLast),
 		ttl.SetBits(hopsMask, lastHop), send)
-	add("segments", "not found, in doubt", ttl.Compare(hopsMask, nfnl.NotEqual, entering),
-		ttl.Compare(doubted, nfnl.NotEqual, 0), drop)
+	add("segments", "back here, in doubt", inDoubt, ttl.Compare(hopsMask, nfnl.NotEqual, entering), drop)
 
 	add("datagrams", "from the client", fromClient)
 	add("datagrams", "to the announcer", mayWalk, lookUp(setNow), send)
