@@ -67,7 +67,7 @@ func TestURLHidesAnyPasswordAndKeepsTheHost(t *testing.T) {
 }
 
 func TestText(t *testing.T) {
-	_, unparsed := url.Parse("https://ci:h u\"sh@git.example/a")
+	_, unparsed := url.Parse("https://ci:h u\"sh@git.example/a") //lint:ignore SA1007 the error is the input
 	for message, want := range map[string]string{
 		unparsed.Error(): `parse "https://***@git.example/a": net/url: invalid userinfo`,
 		"see (https://a.example/?token=hush), or https://ci:hush@b.example.": "see (https://a.example/?token=***), or " +
@@ -139,7 +139,7 @@ func TestTokensThatResembleEverydayValuesAreHidden(t *testing.T) {
 
 func TestParseErrorKeepsTheCause(t *testing.T) {
 	pattern := "(hu`sh"
-	_, err := regexp.Compile(pattern)
+	_, err := regexp.Compile(pattern) //lint:ignore SA1000 the error is the input
 	if got, want := redact.ParseError(err), "error parsing regexp: missing closing )"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
