@@ -122,8 +122,10 @@ func TestAClusterOutlivesItsContainers(t *testing.T) {
 			t.Fatal(err)
 		}
 
+		secretURL, _, _ := strings.Cut(string(printed), "\n") // the next line says that there is no browser
+
 		c.publish(t, "6480")
-		for url, want := range map[string]string{strings.TrimSpace(string(printed)): "<title>", "127.0.0.1:6480": "404"} {
+		for url, want := range map[string]string{secretURL: "<title>", "127.0.0.1:6480": "404"} {
 			if page := netnstest.Run(t, c.host, "curl", "-sS", "--noproxy", "*", url); !strings.Contains(page, want) {
 				t.Errorf("%s answers %.200q, want %q", url, page, want)
 			}
