@@ -173,16 +173,18 @@ func TestRequestsThatNoBackendHasSeenAreUnprocessed(t *testing.T) {
 
 func TestARequestThatWasSentIsNotUnprocessedWhenItsConnectionIsClosed(t *testing.T) {
 	var arrivals atomic.Int32
-	var c *Client
-	c = pooled(t, func(_ http.ResponseWriter, r *http.Request) {
+	var pool atomic.Pointer[connPool]
+	c := pooled(t, func(_ http.ResponseWriter, r *http.Request) {
 		arrivals.Add(1)
-		c.pool.mu.Lock()
-		conn := c.pool.conns[0]
-		c.pool.mu.Unlock()
+		p := pool.Load()
+		p.mu.Lock()
+		conn := p.conns[0]
+		p.mu.Unlock()
 
 		conn.Close()
 		<-r.Context().Done()
 	}, func(b *wire.Backend) *wire.Backend { return b })
+	pool.Store(c.pool)
 
 	_, err := post(t.Context(), c)
 	if err == nil || errors.Is(err, message.ErrUnprocessed) || arrivals.Load() != 1 {
