@@ -55,6 +55,6 @@ func (l *LoadBalancing) Foreign(s *Service) bool {
 
 // NodeLinks are the networks of one node's links.
 type NodeLinks struct {
-	Node     string
-	Networks []netip.Prefix
+	Node     string         `json:"Node"`
+	Networks []netip.Prefix `json:"Networks"`
 }

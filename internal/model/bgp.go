@@ -10,34 +10,35 @@ import (
 
 // BGPPeer is a router to which nodes advertise addresses. The source has filled in all defaults.
 type BGPPeer struct {
-	Name    string
-	Object  ConfigObject
-	Nodes   Selectors // that have a session with it
-	Session BGPSession
-	BFD     *BFDProfile // nil: no BFD
+	Name    string       `json:"Name"`
+	Object  ConfigObject `json:"Object"`
+	Nodes   Selectors    `json:"Nodes"` // that have a session with it
+	Session BGPSession   `json:"Session"`
+	BFD     *BFDProfile  `json:"BFD"` // nil: no BFD
 	// OneFamily is spec.disableMP. It only says what an old MetalLB sends to this peer.
 	OneFamily bool `json:"-"`
 }
 
 // BGPSession has the settings of a session with a peer.
 type BGPSession struct {
-	Addr      netip.Addr // invalid if Interface is set
-	Port      uint16
-	Interface string     // unnumbered: the peer is the router at the other end of this link
-	Source    netip.Addr // invalid: the kernel chooses
-	VRF       string
+	Addr      netip.Addr `json:"Addr"` // invalid if Interface is set
+	Port      uint16     `json:"Port"`
+	Interface string     `json:"Interface"` // unnumbered: the peer is the router at the other end of this link
+	Source    netip.Addr `json:"Source"`    // invalid: the kernel chooses
+	VRF       string     `json:"VRF"`
 
-	LocalASN uint32     // as the peer sees it
-	PeerASN  uint32     // 0: any other than LocalASN
-	RouterID netip.Addr // invalid: derived from the node's addresses
+	LocalASN uint32     `json:"LocalASN"` // as the peer sees it
+	PeerASN  uint32     `json:"PeerASN"`  // 0: any other than LocalASN
+	RouterID netip.Addr `json:"RouterID"` // invalid: derived from the node's addresses
 
-	Hold, Keepalive time.Duration // with a Hold of 0, no keepalives are sent or expected
-	ConnectRetry    time.Duration // the longest pause between attempts to connect; 0: the default
-	Password        Password      `json:"-"`
+	Hold         time.Duration `json:"Hold"` // with a Hold of 0, no keepalives are sent or expected
+	Keepalive    time.Duration `json:"Keepalive"`
+	ConnectRetry time.Duration `json:"ConnectRetry"` // the longest pause between attempts to connect; 0: the default
+	Password     Password      `json:"-"`
 
-	MultiHop        bool
-	GracefulRestart bool
-	DualStack       bool // it also carries routes of the other IP family
+	MultiHop        bool `json:"MultiHop"`
+	GracefulRestart bool `json:"GracefulRestart"`
+	DualStack       bool `json:"DualStack"` // it also carries routes of the other IP family
 }
 
 // Password is a secret that does not show in formatted text.
@@ -70,24 +71,26 @@ func (s *BGPSession) Remote() string {
 
 // BFDProfile has the timers with which a node and its peer detect that the other has failed.
 type BFDProfile struct {
-	Name              string
-	Receive, Transmit time.Duration
-	Multiplier        uint8
-	Passive           bool  // the node waits for the peer's first packet
-	MinimumTTL        uint8 // of the packets of a peer that is several hops away
+	Name       string        `json:"Name"`
+	Receive    time.Duration `json:"Receive"`
+	Transmit   time.Duration `json:"Transmit"`
+	Multiplier uint8         `json:"Multiplier"`
+	Passive    bool          `json:"Passive"`    // the node waits for the peer's first packet
+	MinimumTTL uint8         `json:"MinimumTTL"` // of the packets of a peer that is several hops away
 }
 
 // BGPAdvertisement has nodes advertise the addresses of a pool to peers.
 type BGPAdvertisement struct {
-	Name             string
-	Services         Selectors // whose addresses are advertised
-	Nodes            Selectors
-	Peers            []string // by name; empty: all
-	Length4, Length6 int      // of the prefixes
-	LocalPref        uint32   // for iBGP; 0: not set
-	Prepend          int      // how often the node's AS number is repeated, for eBGP
-	Communities      []uint32
-	LargeCommunities [][3]uint32
+	Name             string      `json:"Name"`
+	Services         Selectors   `json:"Services"` // whose addresses are advertised
+	Nodes            Selectors   `json:"Nodes"`
+	Peers            []string    `json:"Peers"`   // by name; empty: all
+	Length4          int         `json:"Length4"` // of the prefixes
+	Length6          int         `json:"Length6"`
+	LocalPref        uint32      `json:"LocalPref"` // for iBGP; 0: not set
+	Prepend          int         `json:"Prepend"`   // how often the node's AS number is repeated, for eBGP
+	Communities      []uint32    `json:"Communities"`
+	LargeCommunities [][3]uint32 `json:"LargeCommunities"`
 }
 
 // For reports whether the advertisement is meant for a peer.

@@ -64,11 +64,12 @@ func (e Ending) or(o Ending) Ending {
 
 // OldBackend counts a node's connections to a backend that gets no new ones.
 type OldBackend struct {
-	Addr        netip.AddrPort
-	Pod         string
-	Open, Ended int
-	Reason      EndReason     // empty: the open ones stay
-	Left        time.Duration // until the open ones end
+	Addr   netip.AddrPort `json:"Addr"`
+	Pod    string         `json:"Pod"`
+	Open   int            `json:"Open"`
+	Ended  int            `json:"Ended"`
+	Reason EndReason      `json:"Reason"` // empty: the open ones stay
+	Left   time.Duration  `json:"Left"`   // until the open ones end
 }
 
 // BackendsInUse returns the backends that get new connections from node n, or would without topology and traffic

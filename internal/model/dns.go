@@ -10,9 +10,9 @@ import (
 
 // DNSConfig is the user's DNS configuration, as written. Package corefile parses it.
 type DNSConfig struct {
-	Corefile string
-	Custom   map[string]string // further files by name
-	Maps     map[string]string // the ConfigMap that contains each of these files
+	Corefile string            `json:"Corefile"`
+	Custom   map[string]string `json:"Custom"` // further files by name
+	Maps     map[string]string `json:"Maps"`   // the ConfigMap that contains each of these files
 }
 
 // DNSProblem is a part of a DNSConfig that is not in force.

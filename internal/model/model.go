@@ -19,7 +19,10 @@ import (
 )
 
 // ObjectName is the namespace and name of an API object. Namespace is empty for objects without one, such as nodes.
-type ObjectName struct{ Namespace, Name string }
+type ObjectName struct {
+	Namespace string `json:"Namespace"`
+	Name      string `json:"Name"`
+}
 
 // The kinds of objects that are often referred to by name.
 type (
@@ -330,28 +333,30 @@ func (s *Service) HasReadyBackend() bool {
 
 // Node is one node of the cluster.
 type Node struct {
-	Name     string
-	Netns    string       // mount point of its network namespace; empty: the host's. Known for this machine's nodes only
-	Addrs    []netip.Addr // node addresses, primary first
-	External []netip.Addr // its ExternalIPs beside Addrs; a router may translate them, so no link need have them
-	PodCIDRs []netip.Prefix
+	Name string `json:"Name"`
+	// mount point of its network namespace; empty: the host's. Known for this machine's nodes only
+	Netns string       `json:"Netns"`
+	Addrs []netip.Addr `json:"Addrs"` // node addresses, primary first
+	// its ExternalIPs beside Addrs; a router may translate them, so no link need have them
+	External []netip.Addr   `json:"External"`
+	PodCIDRs []netip.Prefix `json:"PodCIDRs"`
 	// NodePorts are the address ranges that answer NodePorts. If a family has no range, all its addresses answer
 	// (k8s.io/kubernetes/pkg/proxy/util/nodeport_addresses.go).
-	NodePorts []netip.Prefix
+	NodePorts []netip.Prefix `json:"NodePorts"`
 	// Proxy is set only for the node on which minato-agent runs, in Snapshot.Node. It takes the place of NodePorts.
-	Proxy  *ProxySettings
-	Zone   string
-	Labels map[string]string // only those by which advertisements and peers select nodes
-	Ready  bool
+	Proxy  *ProxySettings    `json:"Proxy"`
+	Zone   string            `json:"Zone"`
+	Labels map[string]string `json:"Labels"` // only those by which advertisements and peers select nodes
+	Ready  bool              `json:"Ready"`
 	// Unknown is the condition Ready=Unknown: the kubelet has stopped reporting.
-	Unknown bool
+	Unknown bool `json:"Unknown"`
 	// NoLoadBalancers is the label node.kubernetes.io/exclude-from-external-load-balancers.
-	NoLoadBalancers bool
-	NoNetwork       bool // the condition NetworkUnavailable
+	NoLoadBalancers bool `json:"NoLoadBalancers"`
+	NoNetwork       bool `json:"NoNetwork"` // the condition NetworkUnavailable
 	// Leaving says that the node is being deleted, or is about to be deleted by the cluster autoscaler (taint
 	// ToBeDeletedByClusterAutoscaler). Its connections continue, but load balancers should send new ones elsewhere
 	// (KEP-3836).
-	Leaving bool
+	Leaving bool `json:"Leaving"`
 }
 
 // Addr returns the node's first address of the family, invalid if there is none.

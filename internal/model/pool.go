@@ -73,52 +73,55 @@ func RangeOf(p netip.Prefix) AddrRange {
 
 // Pool is a set of addresses for Services of TypeLoadBalancer.
 type Pool struct {
-	Name          string
-	Ranges        []AddrRange // as configured; no range overlaps with any other, except those of Replaced pools
-	AutoAssign    bool        // Services that do not ask for this pool may get its addresses too
-	AvoidBuggyIPs bool        // never allocate addresses that end in .0 or .255
-	Replaced      bool        // by other pools: Services only keep the addresses that they have from it
+	Name string `json:"Name"`
+	// as configured; no range overlaps with any other, except those of Replaced pools
+	Ranges        []AddrRange `json:"Ranges"`
+	AutoAssign    bool        `json:"AutoAssign"`    // Services that do not ask for this pool may get its addresses too
+	AvoidBuggyIPs bool        `json:"AvoidBuggyIPs"` // never allocate addresses that end in .0 or .255
+	// by other pools: Services only keep the addresses that they have from it
+	Replaced bool `json:"Replaced"`
 	// Only Services in these namespaces and with these labels get addresses. Namespaces is nil if all may, and empty if
 	// no namespace is selected.
-	Namespaces []string
-	Services   Selectors
+	Namespaces []string  `json:"Namespaces"`
+	Services   Selectors `json:"Services"`
 	// Advertised says that addresses are announced on the LAN only as Advertisements allow. Otherwise, every node may do
 	// it.
-	Advertised     bool
-	Advertisements []Advertisement
-	BGP            []BGPAdvertisement
-	Object         ConfigObject // that configures the pool; empty if none does
+	Advertised     bool               `json:"Advertised"`
+	Advertisements []Advertisement    `json:"Advertisements"`
+	BGP            []BGPAdvertisement `json:"BGP"`
+	Object         ConfigObject       `json:"Object"` // that configures the pool; empty if none does
 }
 
 // Advertisement allows nodes to announce addresses of a pool. It is MetalLB's L2Advertisement.
 type Advertisement struct {
-	Name       string
-	Services   Selectors // whose addresses are announced
-	Nodes      Selectors
-	Interfaces []string     // of the nodes; nil: all
-	Preferred  []Preference // nodes that announce rather than others
+	Name       string       `json:"Name"`
+	Services   Selectors    `json:"Services"` // whose addresses are announced
+	Nodes      Selectors    `json:"Nodes"`
+	Interfaces []string     `json:"Interfaces"` // of the nodes; nil: all
+	Preferred  []Preference `json:"Preferred"`  // nodes that announce rather than others
 }
 
 // Preference is the weight of the nodes that it selects. Nodes with the greatest sum of weights come first.
 type Preference struct {
-	Weight int
-	Nodes  Selector
+	Weight int      `json:"Weight"`
+	Nodes  Selector `json:"Nodes"`
 }
 
 // ConfigObject is an API object that configures load balancing.
 type ConfigObject struct {
-	APIVersion, Kind string
-	Name             ObjectName
-	UID              string
+	APIVersion string     `json:"APIVersion"`
+	Kind       string     `json:"Kind"`
+	Name       ObjectName `json:"Name"`
+	UID        string     `json:"UID"`
 }
 
 func (o ConfigObject) String() string { return o.Kind + " " + o.Name.String() }
 
 // ConfigNote is something that the author of a ConfigObject should know.
 type ConfigNote struct {
-	Object ConfigObject
-	Reason string // one of the constants below
-	Text   string
+	Object ConfigObject `json:"Object"`
+	Reason string       `json:"Reason"` // one of the constants below
+	Text   string       `json:"Text"`
 }
 
 // String is the text for readers who do not see the object.
@@ -164,27 +167,29 @@ func (p *Pool) Refuses(s *Service) string {
 // LoadBalancing holds everything that the allocation of load balancer addresses depends on, except the Services. It is
 // immutable once it is in a Snapshot.
 type LoadBalancing struct {
-	Pools  []Pool    // in force, in the order of the configuration
-	Peers  []BGPPeer // sorted by name
-	Origin string    // where the pools are configured, worded for the user
+	Pools  []Pool    `json:"Pools"`  // in force, in the order of the configuration
+	Peers  []BGPPeer `json:"Peers"`  // sorted by name
+	Origin string    `json:"Origin"` // where the pools are configured, worded for the user
 	// Problem says why the newest configuration is not in force. Pools then come from the last valid one.
-	Problem string
-	Objects []ConfigObject // of which the configuration consists
-	Notes   []ConfigNote   // about them, also about what Problem names
+	Problem string         `json:"Problem"`
+	Objects []ConfigObject `json:"Objects"` // of which the configuration consists
+	Notes   []ConfigNote   `json:"Notes"`   // about them, also about what Problem names
 	// Elsewhere names another load balancer in the cluster that serves the same Services.
-	Elsewhere string
+	Elsewhere string `json:"Elsewhere"`
 	// TakenOver lists the nodes whose BGP sessions have moved from Elsewhere to minato.
-	TakenOver []string
+	TakenOver []string `json:"TakenOver"`
 	// PoolsElsewhere says that other namespaces have pools, from which a MetalLB that runs there may give addresses.
-	PoolsElsewhere bool
-	Class          string // the only spec.loadBalancerClass that is served; empty: see Serves
+	PoolsElsewhere bool   `json:"PoolsElsewhere"`
+	Class          string `json:"Class"` // the only spec.loadBalancerClass that is served; empty: see Serves
 	// Advice says how to create a pool if there is none. It is empty if something else may allocate addresses.
-	Advice   string
-	Networks []netip.Prefix        // of the nodes' network interfaces, if known
-	Taken    map[netip.Addr]string // addresses in Networks that other machines use, with a description of each machine
-	Links    *NodeLinks            // of the node that allocates addresses, where Networks are not known; may be nil
+	Advice   string         `json:"Advice"`
+	Networks []netip.Prefix `json:"Networks"` // of the nodes' network interfaces, if known
+	// addresses in Networks that other machines use, with a description of each machine
+	Taken map[netip.Addr]string `json:"Taken"`
+	// of the node that allocates addresses, where Networks are not known; may be nil
+	Links *NodeLinks `json:"Links"`
 	// APIAddrs lead to the Kubernetes API, such as controlPlaneEndpoint. Only a Service that asks for one gets it.
-	APIAddrs []netip.Addr
+	APIAddrs []netip.Addr `json:"APIAddrs"`
 }
 
 // Speaks reports whether the BGP sessions of a node are minato's.

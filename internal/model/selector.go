@@ -11,9 +11,9 @@ type Selector []Requirement
 // Requirement demands a label with one of Values, or with any value if there are none. With Not, it demands the
 // opposite, which also holds for objects without the label.
 type Requirement struct {
-	Key    string
-	Values []string
-	Not    bool
+	Key    string   `json:"Key"`
+	Values []string `json:"Values"`
+	Not    bool     `json:"Not"`
 }
 
 // Matches reports whether an object with these labels is selected.

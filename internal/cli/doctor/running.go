@@ -20,7 +20,14 @@ func Observed(ctx context.Context, socket string) (all []Finding) {
 	defer cancel()
 	var answer bytes.Buffer
 	var status struct {
-		Problems, Warnings []struct{ Part, Error string }
+		Problems []struct {
+			Part  string `json:"part"`
+			Error string `json:"error"`
+		} `json:"problems"`
+		Warnings []struct {
+			Part  string `json:"part"`
+			Error string `json:"error"`
+		} `json:"warnings"`
 	}
 	_, err := controlsocket.NewClient(socket).Get(ctx, "/status", url.Values{"output": {"json"}}, &answer)
 	if err == nil {

@@ -32,10 +32,17 @@ func (c explained) Want(l Lang) string {
 
 func (c explained) Judge(l Lang, a Answer) string {
 	var r struct {
-		Verdict, Reason string
-		Backends        []struct{ Address string }
-		HTTP            *struct{ Backends []struct{ Address string } }
-		Kernel          []string
+		Verdict  string `json:"verdict"`
+		Reason   string `json:"reason"`
+		Backends []struct {
+			Address string `json:"address"`
+		} `json:"backends"`
+		HTTP *struct {
+			Backends []struct {
+				Address string `json:"address"`
+			} `json:"backends"`
+		} `json:"http"`
+		Kernel []string `json:"kernel"`
 	}
 	if err := json.Unmarshal([]byte(a.Out), &r); err != nil {
 		return failed(l, a)

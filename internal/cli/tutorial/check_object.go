@@ -93,10 +93,12 @@ func (c endpoints) Judge(l Lang, a Answer) string {
 	var list struct {
 		Items []struct {
 			Endpoints []struct {
-				Addresses  []string
-				Conditions struct{ Ready *bool }
-			}
-		}
+				Addresses  []string `json:"addresses"`
+				Conditions struct {
+					Ready *bool `json:"ready"`
+				} `json:"conditions"`
+			} `json:"endpoints"`
+		} `json:"items"`
 	}
 	if a.Code != 0 || json.Unmarshal([]byte(a.Out), &list) != nil {
 		return failed(l, a)

@@ -44,7 +44,8 @@ func (f files) killContainers(ctx context.Context) error {
 	var errs []error
 	for _, dir := range glob(f.runc, "k8s.io", "*") {
 		root, id := filepath.Split(dir)
-		if out, err := exec.CommandContext(ctx, "runc", "--root", root, "delete", "--force", id).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(ctx, "runc", "--root", root, "delete", "--force",
+			id).CombinedOutput(); err != nil {
 			errs = append(errs, fmt.Errorf("runc delete %s: %w: %s", id, err, bytes.TrimSpace(out)))
 		}
 	}
@@ -82,7 +83,9 @@ func (f files) removeSockets() error {
 // socketOf returns the socket of a container's shim. containerd 1 writes its address to a file, containerd 2 with other
 // settings as JSON.
 func socketOf(bundle string) (string, error) {
-	var settings struct{ Address string }
+	var settings struct {
+		Address string `json:"address"`
+	}
 	data, err := os.ReadFile(filepath.Join(bundle, "bootstrap.json"))
 	if errors.Is(err, fs.ErrNotExist) {
 		data, err = os.ReadFile(filepath.Join(bundle, "address"))

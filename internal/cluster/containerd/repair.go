@@ -151,7 +151,9 @@ func topLayer(ctx context.Context, images Images, ref string) (string, error) {
 	if err != nil || response.Image == nil {
 		return "", err
 	}
-	var info struct{ ChainID string }
+	var info struct {
+		ChainID string `json:"chainID"`
+	}
 	if err := json.Unmarshal([]byte(response.Info["info"]), &info); err != nil {
 		return "", fmt.Errorf("read the layers of %s: %w", ref, err)
 	}

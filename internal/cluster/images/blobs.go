@@ -103,8 +103,9 @@ func (b blobs) reachable(from []v1.Descriptor) (found []v1.Descriptor, err error
 // partsOf returns what a manifest or an index refers to.
 func partsOf(manifest []byte) ([]v1.Descriptor, error) {
 	var m struct { // the union of v1.IndexManifest and v1.Manifest
-		Manifests, Layers []v1.Descriptor
-		Config            *v1.Descriptor
+		Manifests []v1.Descriptor `json:"manifests"`
+		Layers    []v1.Descriptor `json:"layers"`
+		Config    *v1.Descriptor  `json:"config"`
 	}
 	if err := json.Unmarshal(manifest, &m); err != nil {
 		return nil, err

@@ -46,7 +46,9 @@ func (s *containerStopper) sandboxProc(ctx context.Context, runtime *kubecontain
 	if err != nil {
 		return "", fmt.Errorf("read the status of the sandbox: %w", err)
 	}
-	var info struct{ PID int }
+	var info struct {
+		PID int `json:"pid"`
+	}
 	if err := json.Unmarshal([]byte(response.Info["info"]), &info); err != nil || info.PID == 0 {
 		return "", errors.New("the runtime did not return the process of the sandbox")
 	}

@@ -38,7 +38,9 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 	if err != nil {
 		return PodNetwork{}, fmt.Errorf("read the sandbox of pod %s: %w", id, err)
 	}
-	var sandbox struct{ Pid int }
+	var sandbox struct {
+		Pid int `json:"pid"`
+	}
 	if json.Unmarshal([]byte(status.Info["info"]), &sandbox) != nil || sandbox.Pid == 0 {
 		return PodNetwork{}, fmt.Errorf("the sandbox of pod %s has no process", id)
 	}

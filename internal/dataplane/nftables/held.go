@@ -10,12 +10,13 @@ import (
 
 // Held is what a kernel has for one frontend. It is read element by element, as a packet would look it up.
 type Held struct {
-	Found      bool
-	Verdict    model.Verdict
-	Affinity   time.Duration
-	Endpoints  []netip.AddrPort // in any order; an invalid one stands for a slot whose endpoint is missing
-	Masquerade bool
-	Unserved   uint8 // as in Class
+	Found    bool          `json:"Found"`
+	Verdict  model.Verdict `json:"Verdict"`
+	Affinity time.Duration `json:"Affinity"`
+	// in any order; an invalid one stands for a slot whose endpoint is missing
+	Endpoints  []netip.AddrPort `json:"Endpoints"`
+	Masquerade bool             `json:"Masquerade"`
+	Unserved   uint8            `json:"Unserved"` // as in Class
 }
 
 // Differences lists how a kernel that holds h differs from the plan. Each entry continues a sentence that begins with

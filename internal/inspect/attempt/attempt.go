@@ -50,20 +50,21 @@ type Prober interface {
 
 // Steps says what to try.
 type Steps struct {
-	Name     string     // to resolve first; may be empty
-	Addr     netip.Addr // as calculated; may be invalid
-	IPv6     bool       // the client prefers this family
-	Port     uint16     // 0: only the name and the backends are tried
-	Protocol string     // tcp or udp
-	Tries    int        // number of connections to the address
-	Backends []netip.AddrPort
-	URL      *url.URL // to request once at the address; may be nil
-	Cookies  []string // NAME=VALUE, as earlier redirects have set them
-	H2C      bool     // the port is declared for HTTP/2 without TLS, so it need not answer the request
-	ViaProxy bool     // the address is that of an HTTP proxy, which is asked for the URL
+	Name     string           `json:"Name"`     // to resolve first; may be empty
+	Addr     netip.Addr       `json:"Addr"`     // as calculated; may be invalid
+	IPv6     bool             `json:"IPv6"`     // the client prefers this family
+	Port     uint16           `json:"Port"`     // 0: only the name and the backends are tried
+	Protocol string           `json:"Protocol"` // tcp or udp
+	Tries    int              `json:"Tries"`    // number of connections to the address
+	Backends []netip.AddrPort `json:"Backends"`
+	URL      *url.URL         `json:"URL"`     // to request once at the address; may be nil
+	Cookies  []string         `json:"Cookies"` // NAME=VALUE, as earlier redirects have set them
+	// the port is declared for HTTP/2 without TLS, so it need not answer the request
+	H2C      bool `json:"H2C"`
+	ViaProxy bool `json:"ViaProxy"` // the address is that of an HTTP proxy, which is asked for the URL
 	// Behind is a backend of the proxy that gets the request. It is asked for its protocol if the request fails.
-	Behind    netip.AddrPort
-	BehindPod string
+	Behind    netip.AddrPort `json:"Behind"`
+	BehindPod string         `json:"BehindPod"`
 }
 
 // Outcome is how a step ended.
@@ -94,8 +95,8 @@ func (o Outcome) fails() bool { return o.verdict() != "" && !o.works() }
 
 // Observation is the outcome of a step, with the words of the system if they say more.
 type Observation struct {
-	Outcome Outcome
-	Detail  string
+	Outcome Outcome    `json:"Outcome"`
+	Detail  string     `json:"Detail"`
 	server  netip.Addr // see Unanswered
 }
 
@@ -108,15 +109,15 @@ func Unanswered(servers []string) Observation {
 
 // Seen holds the observations for Steps.
 type Seen struct {
-	From     string // where the connections started, in words
-	Sidecar  string // the container of a service mesh that intercepts them, if there is one
-	Name     Observation
-	Addrs    []netip.Addr // of the name
-	Addr     netip.Addr   // that was tried; see Steps.Choose
-	Tries    []Observation
-	Backends []Observation // in the order of Steps.Backends
-	HTTP     Observation
-	Status   int
+	From     string        `json:"From"`    // where the connections started, in words
+	Sidecar  string        `json:"Sidecar"` // the container of a service mesh that intercepts them, if there is one
+	Name     Observation   `json:"Name"`
+	Addrs    []netip.Addr  `json:"Addrs"` // of the name
+	Addr     netip.Addr    `json:"Addr"`  // that was tried; see Steps.Choose
+	Tries    []Observation `json:"Tries"`
+	Backends []Observation `json:"Backends"` // in the order of Steps.Backends
+	HTTP     Observation   `json:"HTTP"`
+	Status   int           `json:"Status"`
 	Answer
 }
 

@@ -23,23 +23,24 @@ import (
 
 // Answer is what a request shows beside its status. A prober may leave out any part.
 type Answer struct {
-	Location    string       // of a redirect
-	Cookies     []string     // the values of Set-Cookie
-	Certificate *Certificate // nil: none was seen
+	Location    string       `json:"Location"`    // of a redirect
+	Cookies     []string     `json:"Cookies"`     // the values of Set-Cookie
+	Certificate *Certificate `json:"Certificate"` // nil: none was seen
 	// Expects is the protocol of the program at the address or, behind a proxy, of Steps.Behind. It is empty if the
 	// probe had no reason to ask, or got no answer.
-	Expects explain.Wire
+	Expects explain.Wire `json:"Expects"`
 	// RejectsHost says that the text of an error blames the header Host.
-	RejectsHost bool
+	RejectsHost bool `json:"RejectsHost"`
 }
 
 // Certificate is that of a server, as a client judges it that trusts its issuer.
 type Certificate struct {
-	Names               []string
-	Covers              bool // the host of the URL
-	ByCommonName        bool // it covers the host only so
-	NotBefore, NotAfter time.Time
-	Seen                time.Time // by the client's clock
+	Names        []string  `json:"Names"`
+	Covers       bool      `json:"Covers"`       // the host of the URL
+	ByCommonName bool      `json:"ByCommonName"` // it covers the host only so
+	NotBefore    time.Time `json:"NotBefore"`
+	NotAfter     time.Time `json:"NotAfter"`
+	Seen         time.Time `json:"Seen"` // by the client's clock
 }
 
 // The limits of what the probe reads and passes on.

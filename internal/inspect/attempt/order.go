@@ -18,15 +18,15 @@ const OrderFlag = "probe-order"
 // Order is what minato's own image does in the place of a client. The image may be of another release than the command
 // line, so fields are only ever added.
 type Order struct {
-	Delay    time.Duration
-	Steps    *Steps // may be nil
-	Protocol string // whose tables of sockets are wanted; may be empty
+	Delay    time.Duration `json:"Delay"`
+	Steps    *Steps        `json:"Steps"`    // may be nil
+	Protocol string        `json:"Protocol"` // whose tables of sockets are wanted; may be empty
 }
 
 // Reply is the result of an Order.
 type Reply struct {
 	Seen
-	Tables string // see Prober.Sockets
+	Tables string `json:"Tables"` // see Prober.Sockets
 }
 
 // Obey carries out an Order from this process, and writes the Reply.

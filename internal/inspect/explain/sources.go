@@ -96,11 +96,12 @@ type Frontend struct {
 // Held is the kernel's state of a frontend for one client, with the connection counters.
 type Held struct {
 	nftables.Held
-	Pin     Pin // its Backend is invalid if there is no affinity
-	Counted Counted
-	Old     []model.OldBackend `json:",omitempty"` // of the whole Service
-	Node    *model.Node        // as its agent in a cluster sees it, with the settings of the proxy; nil in `minato up`
-	Direct  *Direct            `json:",omitempty"` // nil from an agent that does not know direct server return
+	Pin     Pin                `json:"Pin"` // its Backend is invalid if there is no affinity
+	Counted Counted            `json:"Counted"`
+	Old     []model.OldBackend `json:"Old,omitempty"` // of the whole Service
+	// as its agent in a cluster sees it, with the settings of the proxy; nil in `minato up`
+	Node   *model.Node `json:"Node"`
+	Direct *Direct     `json:"Direct,omitempty"` // nil from an agent that does not know direct server return
 }
 
 // Counted holds the kernel's counts of new connections to the port of the Service with the same policy.

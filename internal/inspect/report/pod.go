@@ -165,7 +165,8 @@ const InspectPools = "pools"
 // Pools is the configuration of load balancers.
 type Pools struct {
 	model.LoadBalancing
-	NodeLabels map[string]map[string]string `json:",omitempty"` // those that the configuration selects by, for each node
+	// those that the configuration selects by, for each node
+	NodeLabels map[string]map[string]string `json:"NodeLabels,omitempty"`
 }
 
 // Machine is the node of an agent.

@@ -22,11 +22,17 @@ const (
 // Config is the part of a ClusterConfiguration that matters for the add-ons and for minato's values.
 type Config struct {
 	APIVersion string `yaml:"apiVersion"`
-	DNS, Proxy struct{ Disabled bool }
+	DNS        AddOn  `yaml:"dns"`
+	Proxy      AddOn  `yaml:"proxy"`
 	Networking struct {
 		DNSDomain string `yaml:"dnsDomain"`
 		PodSubnet string `yaml:"podSubnet"`
-	}
+	} `yaml:"networking"`
+}
+
+// AddOn is kubeadm's setting for CoreDNS or kube-proxy.
+type AddOn struct {
+	Disabled bool `yaml:"disabled"`
 }
 
 // Parse reads a ClusterConfiguration.

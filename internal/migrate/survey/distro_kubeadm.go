@@ -30,7 +30,9 @@ func kubeadmDistro() distro {
 func kubeadmNetwork(c *Cluster) network {
 	config, _ := kubeadm.Parse(c.ConfigMaps.Data(System, kubeadm.ConfigMap)[kubeadm.Key]) // checkKubeadm reports errors
 	n := network{pods: config.Networking.PodSubnet, domain: config.Networking.DNSDomain}
-	var kubelet struct{ ClusterDNS []netip.Addr }
+	var kubelet struct {
+		ClusterDNS []netip.Addr `json:"clusterDNS"`
+	}
 	_ = yaml.Unmarshal([]byte(c.ConfigMaps.Data(System, kubeletConfig)["kubelet"]), &kubelet) // then nothing is known
 	if len(kubelet.ClusterDNS) == 1 {
 		n.dns = kubelet.ClusterDNS[0]

@@ -85,9 +85,9 @@ func (m ConfigMaps) unfinished(component Component) string {
 	journal := m.Data(System, Journal)
 	for _, key := range slices.Sorted(maps.Keys(journal)) {
 		entry := struct {
-			Direction  string
-			Components []Component // of the whole run
-			Classes    []string
+			Direction  string      `json:"direction"`
+			Components []Component `json:"components"` // of the whole run
+			Classes    []string    `json:"classes"`
 		}{Components: []Component{component}}
 		if of, _, _ := strings.Cut(key, "."); of == string(component) && json.Unmarshal([]byte(journal[key]), &entry) == nil {
 			return Command(entry.Direction, entry.Components, entry.Classes)

@@ -63,7 +63,11 @@ func otherProxies(c *Cluster) (all []otherProxy) {
 	}
 	for _, d := range c.running("antrea-agent") {
 		for _, name := range configMapsOf(&d.Spec.Template.Spec) {
-			var config struct{ AntreaProxy struct{ ProxyAll bool } }
+			var config struct {
+				AntreaProxy struct {
+					ProxyAll bool `json:"proxyAll"`
+				} `json:"antreaProxy"`
+			}
 			if yaml.Unmarshal([]byte(c.ConfigMaps.Data(d.Namespace, name)["antrea-agent.conf"]), &config) == nil &&
 				config.AntreaProxy.ProxyAll {
 				replaces("Antrea", d, "proxyAll: true")

@@ -19,9 +19,13 @@ import (
 
 // proxySettings is a KubeProxyConfiguration as the agents read it, and the fields that have findings of their own.
 type proxySettings struct {
-	config                                       kubeproxy.Config
-	Mode, HealthzBindAddress, MetricsBindAddress string
-	IPVS                                         struct{ Scheduler string }
+	config             kubeproxy.Config
+	Mode               string `json:"mode"`
+	HealthzBindAddress string `json:"healthzBindAddress"`
+	MetricsBindAddress string `json:"metricsBindAddress"`
+	IPVS               struct {
+		Scheduler string `json:"scheduler"`
+	} `json:"ipvs"`
 }
 
 func (c *Cluster) parseProxySettings(text string) (s proxySettings, err error) {

@@ -38,7 +38,9 @@ func APINames(ctx context.Context, client kubernetes.Interface) (_ []string, fai
 			failure = err
 		}
 		for key, text := range files {
-			var kubeadm struct{ ControlPlaneEndpoint string }
+			var kubeadm struct {
+				ControlPlaneEndpoint string `json:"controlPlaneEndpoint"`
+			}
 			if key == "ClusterConfiguration" && yaml.Unmarshal([]byte(text), &kubeadm) == nil {
 				add("https://"+kubeadm.ControlPlaneEndpoint, "6443")
 			}

@@ -63,7 +63,9 @@ type otherSpec struct {
 
 // otherPolicies finds the pods and directions that a policy is about. It errs towards more.
 func otherPolicies(o Object) (all []model.NetworkPolicy) {
-	var written struct{ Spec otherSpec }
+	var written struct {
+		Spec otherSpec `json:"spec"`
+	}
 	if json.Unmarshal(o.JSON, &written) != nil {
 		return unreadable(o)
 	}

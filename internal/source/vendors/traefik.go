@@ -69,7 +69,9 @@ func newTraefik(in Input) *traefik {
 }
 
 func specOf[T traefikSpec | map[string]json.RawMessage](o Object) (T, error) {
-	var written struct{ Spec T }
+	var written struct {
+		Spec T `json:"spec"`
+	}
 	err := json.Unmarshal(o.JSON, &written)
 	return written.Spec, err
 }

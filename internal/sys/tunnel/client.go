@@ -76,7 +76,9 @@ func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header,
 		return res, err
 	}
 	defer res.Body.Close()
-	status := struct{ Message string }{"the API answers " + res.Status}
+	status := struct {
+		Message string `json:"message"`
+	}{"the API answers " + res.Status}
 	_ = json.NewDecoder(io.LimitReader(res.Body, 64<<10)).Decode(&status) // a proxy may answer with another format
 	if res.StatusCode == http.StatusForbidden {
 		status.Message += "; ask for the right to create " + Subresource +
@@ -104,8 +106,12 @@ func (c Client) lacksSubresource(ctx context.Context) bool {
 		return false
 	}
 	defer res.Body.Close()
-	type resource struct{ Name string }
-	var list struct{ Resources []resource }
+	type resource struct {
+		Name string `json:"name"`
+	}
+	var list struct {
+		Resources []resource `json:"resources"`
+	}
 	return res.StatusCode == http.StatusOK && json.NewDecoder(res.Body).Decode(&list) == nil &&
 		!slices.Contains(list.Resources, resource{Subresource})
 }
